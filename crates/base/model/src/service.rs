@@ -3,6 +3,7 @@
 mod container;
 mod handover;
 mod host;
+mod lifecycle;
 mod mode;
 mod port;
 mod resources;
@@ -15,6 +16,7 @@ pub use container::{
 };
 pub use handover::{Handover, HandoverTrigger, InvalidTrigger, Transfer};
 pub use host::{Hook, Hooks, HostOptions, PullPolicy};
+pub use lifecycle::{LIFECYCLE_LABEL, Lifecycle};
 pub use mode::ServiceMode;
 pub use port::{EndpointMode, EndpointSpec, PortConfig, PublishMode};
 pub use resources::{ResourceRequirements, TaskResources};
@@ -73,6 +75,9 @@ pub struct Service {
     /// Counts the changes of the task template. Tasks with an older template are replaced.
     #[serde(rename = "GantrySpecVersion")]
     pub spec_version: u64,
+    /// The `spec_version` at which it was last started after a stop, if it has Compose's lifecycle.
+    #[serde(rename = "GantryStartVersion", skip_serializing_if = "is_zero")]
+    pub start_version: u64,
     /// The version in which the specification last changed. The store sets this. The managers also change a
     /// service (its addresses, the progress of an update) between a client's read and its write, and that
     /// must not be a conflict.
@@ -237,6 +242,9 @@ pub struct TaskSpec {
     /// `gantry.handover`.
     #[serde(rename = "GantryHandover", deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub handover: Handover,
+    /// What happens to unhealthy and stopped containers. The managers set this from the label `gantry.lifecycle`.
+    #[serde(rename = "GantryLifecycle", deserialize_with = "nullable", skip_serializing_if = "is_zero")]
+    pub lifecycle: Lifecycle,
 }
 
 impl TaskSpec {
@@ -245,7 +253,7 @@ impl TaskSpec {
         self.class.clone_from(&stored.class);
         self.owner.clone_from(&stored.owner);
         self.handover.clone_from(&stored.handover);
-        (self.calls, self.singleton) = (stored.calls, stored.singleton);
+        (self.calls, self.singleton, self.lifecycle) = (stored.calls, stored.singleton, stored.lifecycle);
     }
 
     /// What must be free on its node: its own reservations, and what its class promises.

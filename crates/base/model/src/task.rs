@@ -163,6 +163,9 @@ pub struct Task {
     /// Earliest start of a replacement; `None` means at once.
     #[serde(rename = "GantryStartAfter", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub start_after: Option<Time>,
+    /// How often the restart policy has replaced the task of its slot since the service last changed.
+    #[serde(rename = "GantryRestartCount", skip_serializing_if = "is_zero")]
+    pub restart_count: u32,
     /// Iteration of the job that it belongs to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job_iteration: Option<Version>,
@@ -182,6 +185,26 @@ pub struct Task {
 }
 
 impl Task {
+    /// Whether a user has stopped or removed its container, which then is not replaced.
+    pub fn is_stopped_by_user(&self) -> bool {
+        self.status.condition == Some(TaskCondition::Stopped)
+    }
+
+    /// Whether its container keeps running although its health check fails.
+    pub fn is_unhealthy(&self) -> bool {
+        self.status.condition == Some(TaskCondition::Unhealthy) && !self.status.state.is_terminal()
+    }
+
+    /// Whether its program has run, or may start at any moment.
+    pub fn may_have_run(&self) -> bool {
+        match self.status.state {
+            TaskState::New | TaskState::Pending | TaskState::Rejected => false,
+            TaskState::Starting | TaskState::Running => true,
+            state if state.is_terminal() => self.status.condition != Some(TaskCondition::StartFailed),
+            _ => self.desired_state > TaskState::Ready,
+        }
+    }
+
     /// The run for which it works.
     pub fn run_id(&self) -> Option<RunId> {
         self.work.as_ref().map(|work| RunId::new(&self.service_id, work.run))
@@ -259,12 +282,26 @@ pub struct TaskStatus {
     /// What a pending task waits for, if the planner acts on that.
     #[serde(rename = "GantryPendingCause", skip_serializing_if = "Option::is_none")]
     pub pending_cause: Option<PendingCause>,
+    /// What the state does not say about a container with Compose's lifecycle. `err` describes it.
+    #[serde(rename = "GantryCondition", skip_serializing_if = "Option::is_none")]
+    pub condition: Option<TaskCondition>,
     /// The container.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container_status: Option<TaskContainerStatus>,
     /// Ports that the node itself publishes.
     #[serde(deserialize_with = "nullable")]
     pub port_status: PortStatus,
+}
+
+string_enum! {
+    /// Why a container does not serve. Unlike a task's state, this can change back until the task ends.
+    TaskCondition, "task condition":
+    /// It runs, and its health check fails.
+    Unhealthy = "unhealthy",
+    /// A user has stopped or removed it.
+    Stopped = "stopped",
+    /// Its program could not be started, and so has written nothing.
+    StartFailed = "start-failed",
 }
 
 /// Why a task is pending. A quota comes with its limit at that time.
@@ -376,6 +413,7 @@ impl Keyed for Task {
             // These are there from the beginning, and stay.
             assigned_generic_resources: _,
             volumes: _,
+            restart_count: _,
             inherited_sandbox: _,
             moved_from: _,
             trace: _,

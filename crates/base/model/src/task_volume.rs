@@ -122,6 +122,13 @@ impl TaskSpec {
     pub fn mounts(&self) -> &[Mount] {
         self.container_spec.as_ref().map_or(&[], |container| &container.mounts)
     }
+
+    /// Whether its containers can write to data that outlives them.
+    pub fn writes_data(&self) -> bool {
+        let options = self.container_spec.iter().filter_map(|container| container.host.as_deref());
+        self.mounts().iter().any(Mount::is_writable_data)
+            || options.flat_map(|host| &host.volumes_from).any(|from| !from.ends_with(":ro"))
+    }
 }
 
 impl Task {

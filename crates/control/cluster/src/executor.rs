@@ -29,6 +29,7 @@ use gantry_model::node::{NodeDescription, PathProblem};
 use gantry_model::overlay::{OverlayState, Transport};
 use gantry_model::secret::{Config, Secret};
 use gantry_model::shared::Shared;
+use gantry_model::task::TaskCondition;
 use gantry_model::task::{Task, TaskContainerStatus};
 use gantry_model::task_volume::Inventory;
 use gantry_planner::Assignment;
@@ -258,6 +259,16 @@ pub trait TaskController: Send + Sync {
     /// Whether the step that has failed was cut off by the node, through no fault of the task.
     fn was_interrupted(&self) -> bool {
         false
+    }
+
+    /// Why the container does not serve, with a message for the user. Only Compose's lifecycle has conditions.
+    fn condition(&self) -> Option<(TaskCondition, String)> {
+        None
+    }
+
+    /// Waits until the condition of the container differs from `known`, and returns the new one.
+    async fn next_condition(&self, _known: Option<TaskCondition>) -> Option<(TaskCondition, String)> {
+        std::future::pending().await
     }
 
     /// The known data of the container, for `Status.ContainerStatus`.

@@ -34,6 +34,15 @@ pub const LABEL_RUN: &str = "gantry.run";
 /// Label with the task's name.
 pub const LABEL_TASK_NAME: &str = "com.docker.swarm.task.name";
 
+/// Label with the task's restart count, unless that is 0.
+const LABEL_RESTART_COUNT: &str = "gantry.restart-count";
+
+/// Returns how often a container was restarted. A task's container counts those that it has replaced.
+pub fn restart_count(view: &gantry_engine::ContainerView) -> u32 {
+    let of_task = view.spec.program.labels.get(LABEL_RESTART_COUNT).and_then(|count| count.parse().ok());
+    of_task.unwrap_or(view.restart_count)
+}
+
 /// Why a task cannot be turned into a container.
 #[derive(Debug, thiserror::Error)]
 pub enum SpecError {
@@ -290,6 +299,9 @@ fn system_labels(context: &TaskContext) -> BTreeMap<String, String> {
     let mut labels: BTreeMap<String, String> =
         labels.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
     labels.extend(task.run_id().map(|run| (LABEL_RUN.to_owned(), run.to_string())));
+    labels.extend(
+        (task.restart_count > 0).then(|| (LABEL_RESTART_COUNT.to_owned(), task.restart_count.to_string())),
+    );
     // `docker compose` looks for these labels on containers. There they would be part of the template, and a Compose
     // file in another folder would replace all containers.
     // With the label of the stack, one RBAC grant covers an application and its containers.

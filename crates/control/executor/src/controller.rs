@@ -22,12 +22,12 @@ use gantry_model::error::chain;
 use gantry_model::function::Function;
 use gantry_model::id::ContainerId;
 use gantry_model::overlay::Transport;
-use gantry_model::service::{ContainerSpec, Hooks, PullPolicy, RestartCondition};
-use gantry_model::task::{TaskContainerStatus, TaskVolume};
+use gantry_model::service::{ContainerSpec, Hooks, Lifecycle, PullPolicy, RestartCondition};
+use gantry_model::task::{TaskCondition, TaskContainerStatus, TaskVolume};
 use gantry_telemetry::span::{self, SpanContext, step};
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -95,6 +95,10 @@ pub(crate) struct Controller {
     calls: tokio::sync::Mutex<Option<functions::Server>>,
     /// Whether the programs before the container's end have run. A stop that failed is tried again without them.
     said_goodbye: AtomicBool,
+    /// Whether the container has run. If it is gone after that, a user has removed it.
+    has_run: AtomicBool,
+    /// Whether the container was stopped because one whose namespaces it shares has ended.
+    is_abandoned: AtomicBool,
 }
 
 /// The containers whose namespaces a container shares.
@@ -132,8 +136,20 @@ impl Controller {
         run_logs: RunLogs,
         context: TaskContext,
     ) -> Self {
-        let (known, creating, calls, said_goodbye) = Default::default();
-        Self { engine, images, own_networks, run_logs, context, known, creating, calls, said_goodbye }
+        let (known, creating, calls, said_goodbye, has_run, is_abandoned) = Default::default();
+        Self {
+            engine,
+            images,
+            own_networks,
+            run_logs,
+            context,
+            known,
+            creating,
+            calls,
+            said_goodbye,
+            has_run,
+            is_abandoned,
+        }
     }
 
     /// Does a step of the task as a span of the request that has caused it.
@@ -166,7 +182,7 @@ impl Controller {
     }
 
     /// Returns when a container has ended whose namespaces this one shares. It is cut off then.
-    async fn abandoned(&self, owners: &[String]) {
+    async fn abandoned(&self, id: &ContainerId, owners: &[String]) {
         let mut ends: FuturesUnordered<_> = owners
             .iter()
             .map(|id| async {
@@ -175,9 +191,19 @@ impl Controller {
                 }
             })
             .collect();
-        if ends.next().await.is_none() {
+        // Replacing a container that a user has stopped would start it.
+        if ends.next().await.is_none()
+            || self.engine.containers.wait_until(id.as_str(), |view| !self.stays_stopped(view)).await.is_err()
+        {
             std::future::pending().await
         }
+    }
+
+    /// Stops a container that was cut off, and returns the reason.
+    async fn abandon(&self, id: &ContainerId) -> TaskError {
+        self.is_abandoned.store(true, Ordering::Relaxed);
+        self.stop_unneeded(id).await;
+        Failure::Abandoned.into()
     }
 
     /// Returns the container of an earlier task, if it has the name that the service asks for.
@@ -261,7 +287,7 @@ impl Controller {
 
     /// Waits until the container's program listens on its ports: those of its predecessor, so that an update loses nothing, or
     /// else all that the file publishes. One that takes very long counts all the same.
-    async fn listening(&self, ports: &[u16]) -> Result<(), TaskError> {
+    async fn listening(&self, id: &ContainerId, ports: &[u16]) -> Result<(), TaskError> {
         if ports.is_empty() {
             return Ok(());
         }
@@ -269,8 +295,9 @@ impl Controller {
         let expected = if usual.is_empty() { ports } else { &usual };
         let mut first = None;
         while begun.elapsed() < LISTEN_TIMEOUT {
-            let view = self.needed()?;
-            if view.state.status != ContainerStatus::Running {
+            let view =
+                self.engine.containers.wait_until(id.as_str(), |view| !self.stays_stopped(view)).await?;
+            if !view.state.alive() {
                 return Err(self.too_soon(&view));
             }
             let open = tcp_sockets::open(view.state.pid, expected);
@@ -287,21 +314,43 @@ impl Controller {
         Ok(())
     }
 
+    fn lifecycle(&self) -> Lifecycle {
+        self.context.task.spec.lifecycle
+    }
+
+    /// Whether a user has stopped the container, and may start it again. Its task goes on meanwhile, so it keeps its
+    /// addresses, and no successor can take its data.
+    fn stays_stopped(&self, view: &ContainerView) -> bool {
+        let containers = &self.engine.containers;
+        self.lifecycle().is_compose()
+            && !view.state.alive()
+            && containers.was_stopped(view.id.as_str())
+            && !containers.is_disabled(view.id.as_str())
+    }
+
+    fn condition_of(&self, view: &ContainerView) -> Option<(TaskCondition, String)> {
+        if self.stays_stopped(view) {
+            Some((TaskCondition::Stopped, format!("a user has stopped container {}", view.name)))
+        } else if is_unhealthy(view) {
+            Some((TaskCondition::Unhealthy, unhealthy(view).to_string()))
+        } else {
+            let has_failed = view.state.started_at.is_none() && !view.state.error.is_empty();
+            has_failed.then(|| (TaskCondition::StartFailed, view.state.error.clone()))
+        }
+    }
+
     /// Waits until the container is healthy. Returns at once if it has no health check.
     async fn healthy(&self, id: &ContainerId) -> Result<(), TaskError> {
-        let mut changes = self.changes(id)?;
-        loop {
-            let view = self.needed()?;
-            if view.state.status != ContainerStatus::Running {
-                return Err(self.too_soon(&view));
-            }
-            match view.state.health.as_ref().map(|health| health.status) {
-                None | Some(HealthStatus::Healthy) => return Ok(()),
-                Some(HealthStatus::Unhealthy) => return Err(self.give_up(&view).await),
-                Some(HealthStatus::Starting) => {}
-            }
-            // A slow subscriber may lose events, so the state is also checked periodically.
-            let _ = tokio::time::timeout(Duration::from_secs(5), changes.next()).await;
+        let is_decided = |view: &ContainerView| match view.state.health.as_ref().map(|health| health.status) {
+            _ if !view.state.alive() => !self.stays_stopped(view),
+            None | Some(HealthStatus::Healthy) => true,
+            Some(HealthStatus::Unhealthy) => is_unhealthy(view) && !self.lifecycle().is_compose(),
+            Some(HealthStatus::Starting) => false,
+        };
+        match self.engine.containers.wait_until(id.as_str(), is_decided).await? {
+            view if !view.state.alive() => Err(self.too_soon(&view)),
+            view if is_unhealthy(&view) => Err(self.give_up(&view).await),
+            _ => Ok(()),
         }
     }
 
@@ -313,20 +362,21 @@ impl Controller {
         }
     }
 
-    /// Events of the container.
-    fn changes(
-        &self,
-        id: &ContainerId,
-    ) -> Result<gantry_engine::ResultStream<gantry_engine::Event>, TaskError> {
-        let filters = BTreeMap::from([
-            ("type".to_owned(), vec!["container".to_owned()]),
-            ("container".to_owned(), vec![id.to_string()]),
-        ]);
-        self.engine.events(None, None, filters).map_err(TaskError::from)
+    /// Keeps users from starting the container again, because a successor may get its addresses and its data.
+    async fn disable(&self, id: &ContainerId) {
+        let service = &self.context.task.service_name;
+        let command = match self.lifecycle() {
+            Lifecycle::Swarm => format!("gantry service update --force {service}"),
+            Lifecycle::Compose | Lifecycle::Once => "gantry compose start".to_owned(),
+        };
+        let reason =
+            format!("its task of service {service} has ended. To get a new container, run `{command}`");
+        self.engine.containers.disable(id.as_str(), reason).await;
     }
 
     /// Stops a container that is of no use any more.
     async fn stop_unneeded(&self, id: &ContainerId) {
+        self.disable(id).await;
         if let Err(error) = self.engine.containers.stop(id.as_str(), None, None).await
             && error.kind() != ErrorKind::NotModified
         {
@@ -336,24 +386,36 @@ impl Controller {
 
     /// Stops an unhealthy container, and returns the reason.
     async fn give_up(&self, view: &ContainerView) -> TaskError {
-        let last = view.state.health.as_ref().and_then(|health| health.log.last());
-        let output = last.map(|check| check.output.trim().to_owned()).unwrap_or_default();
         self.stop_unneeded(&view.id).await;
-        Failure::Unhealthy { output }.into()
+        unhealthy(view).into()
     }
 
-    /// Waits for the container's end. `docker restart` is none.
+    /// Waits for the container's end. `docker restart` is none, and with Compose's lifecycle neither is `docker stop`.
     async fn ended(&self, id: &ContainerId) -> Result<TaskExit, TaskError> {
         loop {
             let wait = self.engine.containers.wait(id.as_str(), WaitCondition::NotRunning)?;
             let exit = wait.done().await?;
             let is_there = self.engine.containers.restarted(id.as_str()).await.is_ok();
-            if is_there && self.view().is_some_and(|view| view.state.status == ContainerStatus::Running) {
+            let mut was_stopped = false;
+            if self.lifecycle().is_compose() {
+                let is_over = |view: &ContainerView| {
+                    let is_stopped = self.stays_stopped(view);
+                    was_stopped |= is_stopped;
+                    !is_stopped
+                };
+                self.engine.containers.wait_until(id.as_str(), is_over).await?;
+            }
+            if was_stopped
+                || is_there && self.view().is_some_and(|view| view.state.status == ContainerStatus::Running)
+            {
                 continue;
             }
             return match exit.error {
                 Some(error) if !error.is_empty() => Err(Failure::Recorded(error).into()),
-                _ if self.was_interrupted() => Err(Failure::MachineDown.into()),
+                // A program that ends cleanly at a shutdown has not finished its work.
+                _ if self.was_interrupted() || self.view().is_some_and(|view| view.state.is_halted) => {
+                    Err(Failure::MachineDown.into())
+                }
                 // The managers did not want that, so it is no success, whatever the exit code says.
                 _ if self.engine.containers.was_stopped(id.as_str()) => Err(Failure::Stopped.into()),
                 _ => match self.view().as_ref().and_then(out_of_memory) {
@@ -370,24 +432,15 @@ impl Controller {
         policy.and_then(|policy| policy.condition) == Some(RestartCondition::Never)
     }
 
-    /// Returns when the container becomes unhealthy. One that would not be replaced is left alone.
+    /// Returns when the container becomes unhealthy, if it is to be replaced then.
     async fn unhealthy(&self, id: &ContainerId) -> Box<ContainerView> {
-        if self.runs_once() {
-            return std::future::pending().await;
+        if !self.runs_once()
+            && !self.lifecycle().is_compose()
+            && let Ok(view) = self.engine.containers.wait_until(id.as_str(), is_unhealthy).await
+        {
+            return view;
         }
-        let Ok(mut changes) = self.changes(id) else { return std::future::pending().await };
-        loop {
-            if let Some(view) = self.view()
-                && view.state.status == ContainerStatus::Running
-                && view.state.health.as_ref().is_some_and(|health| health.status == HealthStatus::Unhealthy)
-            {
-                return Box::new(view);
-            }
-            match changes.next().await {
-                Some(_) => {}
-                None => std::future::pending().await,
-            }
-        }
+        std::future::pending().await
     }
 
     /// What makes the service a function, if it is one.
@@ -556,6 +609,11 @@ impl Controller {
             // It has served a moment ago, and its first health check may be a long interval away.
             return self.engine.containers.resume(view.id.as_str(), None).await.map_err(TaskError::from);
         }
+        if self.lifecycle().is_compose() && view.state.status == ContainerStatus::Exited {
+            // An earlier daemon has started it, and it has ended or was stopped since.
+            self.has_run.store(true, Ordering::Relaxed);
+            return self.serving(&view.id).await;
+        }
         handover::announce(&self.engine, &view).await?;
         match self.engine.containers.start(view.id.as_str()).await {
             Ok(()) => {
@@ -565,6 +623,7 @@ impl Controller {
             Err(error) if error.kind() == ErrorKind::NotModified => {}
             Err(error) => return Err(error.into()),
         }
+        self.has_run.store(true, Ordering::Relaxed);
         if self.function()?.is_some() {
             return self.open(&self.needed()?).await;
         }
@@ -596,12 +655,17 @@ impl Controller {
             self.healthy(id).await?;
             match self.spec() {
                 Some(spec) if self.needed()?.state.health.is_none() => {
-                    self.listening(&spec.ready_ports).await
+                    self.listening(id, &spec.ready_ports).await
                 }
                 _ => Ok(()),
             }
         };
-        served.await.or_else(|error| if self.is_done() { Ok(()) } else { Err(error) })
+        let owners = owners(&self.needed()?);
+        tokio::select! {
+            biased;
+            served = served => served.or_else(|error| if self.is_done() { Ok(()) } else { Err(error) }),
+            () = self.abandoned(id, &owners) => Err(self.abandon(id).await),
+        }
     }
 
     /// Whether the program has done its work before it could count as running. That is no failure if it has no ports, and either
@@ -628,6 +692,18 @@ async fn free_name(engine: &Engine, holder: &ContainerView) -> Result<(), gantry
     }
 }
 
+fn is_unhealthy(view: &ContainerView) -> bool {
+    // A paused container is shown as unhealthy, but is not checked.
+    view.state.status == ContainerStatus::Running
+        && view.state.health.as_ref().is_some_and(|health| health.status == HealthStatus::Unhealthy)
+}
+
+/// Returns the failure of an unhealthy container, with the output of its last check.
+fn unhealthy(view: &ContainerView) -> Failure {
+    let last = view.state.health.as_ref().and_then(|health| health.log.last());
+    Failure::Unhealthy { output: last.map(|check| check.output.trim().to_owned()).unwrap_or_default() }
+}
+
 /// Why a container that should run has ended.
 fn ended(view: &ContainerView) -> TaskError {
     match (view.state.error.as_str(), view.state.exit_code) {
@@ -646,7 +722,9 @@ fn out_of_memory(view: &ContainerView) -> Option<Failure> {
 #[async_trait]
 impl TaskController for Controller {
     async fn adopt(&self) -> Adopted {
-        match self.view().map(|view| view.state.status) {
+        let view = self.view();
+        match view.as_ref().map(|view| view.state.status) {
+            _ if view.as_ref().is_some_and(|view| self.stays_stopped(view)) => Adopted::Running,
             None | Some(ContainerStatus::Removing | ContainerStatus::Dead) => Adopted::Nothing,
             Some(ContainerStatus::Created) => Adopted::Created,
             Some(ContainerStatus::Running | ContainerStatus::Paused | ContainerStatus::Restarting) => {
@@ -673,6 +751,7 @@ impl TaskController for Controller {
 
     async fn wait(&self) -> Result<TaskExit, TaskError> {
         // This future lives as long as the task. So it keeps no view, and the large steps are boxed.
+        self.has_run.store(true, Ordering::Relaxed);
         let view = Box::new(self.needed()?);
         if view.state.status == ContainerStatus::Running {
             // An earlier daemon may have started it.
@@ -684,10 +763,7 @@ impl TaskController for Controller {
         let exit = tokio::select! {
             exit = self.ended(&id) => exit,
             view = self.unhealthy(&id), if has_check => Err(Box::pin(self.give_up(&view)).await),
-            () = self.abandoned(&owners) => {
-                Box::pin(self.stop_unneeded(&id)).await;
-                Err(Failure::Abandoned.into())
-            }
+            () = self.abandoned(&id, &owners) => Err(Box::pin(self.abandon(&id)).await),
         };
         Box::pin(self.return_name()).await;
         exit
@@ -696,6 +772,7 @@ impl TaskController for Controller {
     async fn stop(&self) -> Result<(), TaskError> {
         drop(self.creating.lock().await);
         let Some(view) = self.view() else { return Ok(()) };
+        self.disable(&view.id).await;
         if self.engine.containers.is_held(&view.id) && view.state.status != ContainerStatus::Exited {
             // Its twin on another node lives on, so this one must not say goodbye. If this fails, the stop below says why.
             drop(self.engine.containers.kill(view.id.as_str(), None).await);
@@ -733,9 +810,42 @@ impl TaskController for Controller {
     }
 
     fn was_interrupted(&self) -> bool {
-        self.view().is_some_and(|view| {
-            view.state.lease_expired || view.state.is_lost && self.context.task.work.is_some()
-        })
+        let Some(ContainerView { state, .. }) = self.view() else { return false };
+        let went_down = state.is_lost || state.is_halted;
+        state.lease_expired
+            || match self.lifecycle() {
+                Lifecycle::Swarm => went_down && self.context.task.work.is_some(),
+                Lifecycle::Compose => went_down || self.is_abandoned.load(Ordering::Relaxed),
+                Lifecycle::Once => false,
+            }
+    }
+
+    fn condition(&self) -> Option<(TaskCondition, String)> {
+        if !self.lifecycle().is_compose() {
+            return None;
+        }
+        match self.view() {
+            Some(view) => self.condition_of(&view),
+            None => {
+                let removed = || (TaskCondition::Stopped, "a user has removed its container".to_owned());
+                self.has_run.load(Ordering::Relaxed).then(removed)
+            }
+        }
+    }
+
+    async fn next_condition(&self, known: Option<TaskCondition>) -> Option<(TaskCondition, String)> {
+        let mut next = None;
+        let differs = |view: &ContainerView| {
+            next = self.condition_of(view);
+            next.as_ref().map(|(condition, _)| *condition) != known
+        };
+        let id = self.view().filter(|_| self.lifecycle().is_compose()).map(|view| view.id);
+        if let Some(id) = id
+            && self.engine.containers.wait_until(id.as_str(), differs).await.is_ok()
+        {
+            return next;
+        }
+        std::future::pending().await
     }
 
     async fn chosen_port(&self, protocol: Transport, target: u16) -> Option<u16> {

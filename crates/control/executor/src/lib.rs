@@ -58,7 +58,7 @@ use tokio::net::UnixStream;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
-pub use container::{COMPANION, LABEL_SERVICE_NAME, LABEL_TASK_ID, outline, outline_of_mount};
+pub use container::{COMPANION, LABEL_SERVICE_NAME, LABEL_TASK_ID, outline, outline_of_mount, restart_count};
 pub use describe::Description;
 pub use functions::LABEL_HOST as LABEL_FUNCTION_HOST;
 pub use preflight::Candidate;

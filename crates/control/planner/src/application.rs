@@ -66,6 +66,11 @@ pub fn is_up_to_date(state: &State, stored: &ServiceSpec, wanted: &ServiceSpec) 
     is_unchanged(stored, &wanted, |target| references::network_id(state, target))
 }
 
+/// Whether a deployment starts a service although its spec is unchanged, because a container has ended or was stopped.
+pub fn needs_start(state: &State, service: &Service) -> bool {
+    service_state::ServiceState::new(state, service, false).needs_start()
+}
+
 /// Returns the secret key of an application, or an empty one.
 pub fn secret_key(state: &State, name: &str) -> SecretKey {
     match state.resources().get::<Application>(name) {

@@ -64,7 +64,17 @@ pub fn service_updated(
             updated.update_status = Some(started(UpdateState::Updating, "update in progress", now));
         }
     }
-    Ok(updated)
+    Ok(with_start_version(service, updated))
+}
+
+/// Marks where a stopped service starts again. The tasks that it has kept for their logs then no longer occupy their
+/// slots, even those that had finished.
+fn with_start_version(old: &Service, mut new: Service) -> Service {
+    if old.spec.is_stopped() && !new.spec.is_stopped() && old.lifecycle().is_compose() {
+        new.spec_version = old.spec_version + 1;
+        new.start_version = new.spec_version;
+    }
+    new
 }
 
 /// Copies the registry credentials of `from`, unless `spec` has some. Clients never see them, so they cannot send
@@ -100,7 +110,7 @@ pub fn service_rolled_back(
     } else if !is_transient(&back.spec) {
         back.update_status = Some(started(UpdateState::RollbackStarted, "manually requested rollback", now));
     }
-    Ok(back)
+    Ok(with_start_version(service, back))
 }
 
 fn started(state: UpdateState, message: &str, now: Timestamp) -> UpdateStatus {

@@ -44,8 +44,12 @@ pub fn fence(state: &State, node: &NodeId, now: Timestamp) -> Vec<Change> {
         err: "its node does not answer, and the lease has run out".to_owned(),
         ..TaskStatus::default()
     };
-    let mut changes: Vec<Change> =
-        held.map(|task| Change::Status { task: task.id.clone(), status: status.clone() }).collect();
+    // A container that a user has stopped stays stopped.
+    let changes = held.map(|task| Change::Status {
+        task: task.id.clone(),
+        status: TaskStatus { condition: task.status.condition, ..status.clone() },
+    });
+    let mut changes: Vec<Change> = changes.collect();
     if let Some(node) = state.node(node).filter(|_| !changes.is_empty()) {
         // A node that comes back changes its version before it gets a lease. Then the store refuses all of this.
         changes.push(Change::replace(Object::Node(Box::new(Node::clone(node)))));

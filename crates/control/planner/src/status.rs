@@ -16,6 +16,7 @@ pub(crate) fn answers(state: &State, node: &NodeId) -> bool {
 /// Whether a task runs and accepts requests, as far as the managers know.
 pub fn serves(state: &State, task: &Task) -> bool {
     task.status.state == TaskState::Running
+        && task.status.condition.is_none()
         && task.desired_state <= TaskState::Complete
         && answers(state, &task.node_id)
 }
@@ -70,7 +71,7 @@ pub fn finished_tasks<'s>(state: &'s State, service: &Service) -> Vec<&'s Task> 
         return Vec::new();
     }
     let mut tasks = latest_tasks(state, service);
-    tasks.retain(|task| has_succeeded(task) && is_up_to_date(service, task));
+    tasks.retain(|task| has_succeeded(task) && is_up_to_date(service, task) && !service.has_stopped(task));
     tasks
 }
 

@@ -62,6 +62,9 @@ pub(crate) struct Record {
     pub stopped_by_user: bool,
     #[serde(default)]
     pub has_run: bool,
+    /// Why it must never start again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_refusal: Option<String>,
     /// Files in memory: the path inside, and the path on the host.
     #[serde(default)]
     pub files: Vec<(String, PathBuf)>,
@@ -97,6 +100,7 @@ impl Record {
             restart_count: 0,
             stopped_by_user: false,
             has_run: false,
+            start_refusal: None,
             files: Vec::new(),
             addresses: BTreeMap::new(),
             confinement: Confinement::default(),

@@ -104,6 +104,9 @@ pub struct StateView {
     /// Whether nobody saw the end of its last run, because its monitor or the machine died.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_lost: bool,
+    /// Whether its last run was stopped because the machine was shutting down.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_halted: bool,
     /// Whether it was killed, or could not start, because the node's lease had run out.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lease_expired: bool,

@@ -146,6 +146,14 @@ pub struct Dependency {
     pub restart: bool,
 }
 
+impl Dependency {
+    /// Whether the dependent service restarts after this one got new containers. As in Compose, it does not when a
+    /// one-off service only runs again with the same spec.
+    pub fn restarts_after(self, has_same_spec: bool) -> bool {
+        self.restart && !(has_same_spec && self.condition == Condition::Completed)
+    }
+}
+
 /// The `condition` of a dependency.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]

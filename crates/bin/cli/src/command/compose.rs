@@ -19,6 +19,7 @@ mod list;
 mod local_host;
 mod logs;
 mod models;
+mod mounted_files;
 mod output;
 mod package;
 mod per_container;

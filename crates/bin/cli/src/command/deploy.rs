@@ -153,6 +153,7 @@ fn project(arguments: &Arguments, source: &Source, recipe: &Recipe) -> Result<te
         "scale": arguments.replicas,
         "restart": "always",
         "init": true,
+        "x-gantry": {"lifecycle": "swarm"},
     });
     let text = json!({"services": {SERVICE: service}}).to_string();
     let failed = |operation| Error::io(operation);

@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::executor::{Adopted, TaskController, TaskError, TaskExit};
 use gantry_model::id::TaskId;
 use gantry_model::shared::Shared;
-use gantry_model::task::{Goal, PortStatus, Task, TaskContainerStatus, TaskState, TaskStatus};
+use gantry_model::task::{Goal, PortStatus, Task, TaskCondition, TaskContainerStatus, TaskState, TaskStatus};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
@@ -209,7 +209,7 @@ impl Driver {
             }
             self.report(id, TaskState::Starting, "starting").await;
             let controller = Arc::clone(&self.controller);
-            match self.unless_stopped(controller.start()).await {
+            match self.supervised(controller.start()).await {
                 None => return RunOutcome::StopRequested,
                 Some(Err(error)) => return RunOutcome::Failed(TaskState::Failed, error),
                 Some(Ok(())) => {}
@@ -217,7 +217,7 @@ impl Driver {
             self.report(id, TaskState::Running, "started").await;
         }
         let controller = Arc::clone(&self.controller);
-        match self.unless_stopped(controller.wait()).await {
+        match self.supervised(controller.wait()).await {
             None => RunOutcome::StopRequested,
             Some(Ok(exit)) => RunOutcome::Exited(exit),
             Some(Err(error)) => RunOutcome::Failed(TaskState::Failed, error),
@@ -226,6 +226,14 @@ impl Driver {
 
     /// Stops the container if it still runs, and reports the end.
     async fn finish(&mut self, id: &TaskId, end: RunOutcome) {
+        // A task that is told to stop keeps its condition, which may be the reason, as in a rollback.
+        let (condition, reason) = match end {
+            RunOutcome::StopRequested => {
+                self.reports.get(id).and_then(|last| Some((last.condition?, last.err)))
+            }
+            _ => self.controller.condition(),
+        }
+        .unzip();
         // This also applies after a failure: an unhealthy or half started container still runs.
         if !matches!(end, RunOutcome::Exited(_)) {
             if matches!(end, RunOutcome::StopRequested) && self.serves(id) {
@@ -236,7 +244,10 @@ impl Driver {
         }
         let mut container = self.controller.container().await;
         let (state, message, err) = match end {
-            RunOutcome::StopRequested => (TaskState::Shutdown, "shutdown", String::new()),
+            RunOutcome::StopRequested => (TaskState::Shutdown, "shutdown", reason.unwrap_or_default()),
+            _ if condition == Some(TaskCondition::Stopped) => {
+                (TaskState::Shutdown, "removed", reason.unwrap_or_default())
+            }
             RunOutcome::Exited(TaskExit { code: 0 }) => (TaskState::Complete, "finished", String::new()),
             RunOutcome::Exited(TaskExit { code }) => {
                 container.get_or_insert_with(TaskContainerStatus::default).exit_code = code;
@@ -254,6 +265,7 @@ impl Driver {
                 state,
                 message: message.into(),
                 err,
+                condition,
                 container_status: container,
                 ..TaskStatus::default()
             },
@@ -279,11 +291,14 @@ impl Driver {
             port.published_port = chosen.unwrap_or_default();
         }
         let port_status = PortStatus { ports };
+        let (condition, err) = self.controller.condition().unzip();
         self.put(
             id,
             TaskStatus {
                 state,
                 message: message.into(),
+                condition,
+                err: err.unwrap_or_default(),
                 container_status,
                 port_status,
                 ..TaskStatus::default()
@@ -314,6 +329,27 @@ impl Driver {
             biased;
             () = self.reached(Goal::Stop) => None,
             result = step => Some(result),
+        }
+    }
+
+    /// Performs a step like [`Self::unless_stopped`], and reports the container's conditions meanwhile.
+    async fn supervised<T>(&mut self, step: impl Future<Output = T>) -> Option<T> {
+        let (id, controller, reports) =
+            (self.task.id.clone(), Arc::clone(&self.controller), Arc::clone(&self.reports));
+        let conditions = async move {
+            let mut known = reports.get(&id).and_then(|status| status.condition);
+            loop {
+                let (condition, err) = controller.next_condition(known).await.unzip();
+                known = condition;
+                if let Some(last) = reports.get(&id) {
+                    reports.put(&id, TaskStatus { condition, err: err.unwrap_or_default(), ..last });
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            result = self.unless_stopped(step) => result,
+            never = conditions => never,
         }
     }
 

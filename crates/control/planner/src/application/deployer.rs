@@ -1,6 +1,7 @@
 //! The decisions of the deployment controller.
 
 use super::rollout::Rollout;
+use super::service_state::ServiceState;
 use super::{is_up_to_date, ports, references, releases};
 use crate::change::Change;
 use crate::draft::Plan;
@@ -24,6 +25,10 @@ use std::collections::BTreeMap;
 const UNSCHEDULABLE_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
 /// All services must be settled for this long, because a program that cannot work usually exits at once.
 const STABLE_PERIOD: SignedDuration = SignedDuration::from_millis(150);
+/// The same after a program has failed and was restarted.
+const RESTARTED_STABLE_PERIOD: SignedDuration = SignedDuration::from_secs(5);
+/// How long a service with Compose's lifecycle may be unhealthy or keep restarting, unless the deployment has a deadline.
+const RECOVERY_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
 /// How long moving ports may take to become free. After that, the write that needs one says who has it.
 const PORT_RELEASE_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
 /// How many services one batch writes. Clients' writes wait meanwhile.
@@ -42,6 +47,8 @@ struct Timers {
     ports_held: Option<Timestamp>,
     /// Since when services have a task without a node.
     unschedulable: BTreeMap<String, Timestamp>,
+    /// Since when services are unhealthy or keep restarting.
+    failing: BTreeMap<String, Timestamp>,
     /// Since when all services are settled.
     settled: Option<Timestamp>,
 }
@@ -145,17 +152,24 @@ impl Step<'_> {
                 service.verdict.get_or_insert("no node can run it now. It starts when one can");
             }
         }
+        self.time_out_failing(&mut rollout, timers);
 
         let due = rollout.due();
         for key in &due {
-            let is_needed =
-                rollout.follows_change(key) || rollout.services.get(key).is_some_and(|it| it.needs_restart());
+            let current = rollout.services.get(key);
+            let is_needed = rollout.follows_change(key) || current.is_some_and(ServiceState::needs_restart);
             if let Some(wanted) = spec.services.get(*key).filter(|_| self.plan.changes.len() < MAX_WRITES) {
-                self.apply_service(key, wanted, wanted.recreate.applies(is_needed))
+                let force =
+                    wanted.recreate.applies(is_needed) || current.is_some_and(ServiceState::needs_start);
+                self.apply_service(key, wanted, force && !wanted.spec.is_stopped())
                     .map_err(|error| refusal(key, &error))?;
             }
         }
         let unfinished = rollout.unfinished();
+        let has_restarted =
+            |key: &String| rollout.services.get(key.as_str()).is_some_and(ServiceState::has_restarted);
+        let stable_period =
+            if status.changed.iter().any(has_restarted) { RESTARTED_STABLE_PERIOD } else { STABLE_PERIOD };
         if !unfinished.is_empty() {
             timers.settled = None;
             if due.is_empty() && spec.deadline.is_some_and(|deadline| self.has_passed(deadline)) {
@@ -165,12 +179,33 @@ impl Step<'_> {
         } else if !rollout.failures().is_empty() {
             self.end(&rollout, DeploymentState::Failed);
         } else if status.changed.is_empty()
-            || self.has_passed(*timers.settled.get_or_insert(self.now) + STABLE_PERIOD)
+            || self.has_passed(*timers.settled.get_or_insert(self.now) + stable_period)
         {
             self.remove(&spec.remove_last);
             self.end(&rollout, DeploymentState::Succeeded);
         }
         Ok(())
+    }
+
+    /// Gives up on the services that have not recovered in time. Their containers are left as they are.
+    fn time_out_failing(&mut self, rollout: &mut Rollout<'_>, timers: &mut Timers) {
+        for (key, service) in &mut rollout.services {
+            // A crash loop looks fine at times, so the timer runs through those.
+            let verdict = service.timeout_verdict();
+            if !self.status.applied.contains(*key) || (verdict.is_none() && !service.has_restarted()) {
+                timers.failing.remove(*key);
+                continue;
+            }
+            let since = *timers.failing.entry((*key).to_owned()).or_insert(self.now);
+            let deadline = self.application.spec.deadline.unwrap_or(since + RECOVERY_TIMEOUT);
+            if verdict.is_some()
+                && !service.is_settled()
+                && service.failure().is_none()
+                && self.has_passed(deadline)
+            {
+                service.verdict = verdict;
+            }
+        }
     }
 
     fn end(&mut self, rollout: &Rollout<'_>, state: DeploymentState) {

@@ -101,7 +101,10 @@ impl<'s> Rollout<'s> {
 
     /// Whether a service restarts because a dependency has changed.
     pub fn follows_change(&self, key: &str) -> bool {
-        self.dependencies(key).any(|(other, on)| on.restart && self.status.changed.contains(other))
+        self.dependencies(key).any(|(other, on)| {
+            self.status.changed.contains(other)
+                && on.restarts_after(self.services.get(other).is_some_and(|service| service.has_same_spec))
+        })
     }
 
     /// Returns the services that are neither settled nor lost.

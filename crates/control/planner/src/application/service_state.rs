@@ -5,8 +5,11 @@ use crate::status::is_up_to_date;
 use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::is_transient;
 use gantry_model::node::NodeState;
-use gantry_model::service::{RestartCondition, Service, ServiceMode, UpdateState};
+use gantry_model::service::{
+    FailureAction, Lifecycle, RestartCondition, Service, ServiceMode, UpdateConfig, UpdateState,
+};
 use gantry_model::task::{Task, TaskState};
+use gantry_resources::application::is_unchanged;
 use std::collections::BTreeMap;
 
 /// A service has failed after this many of its tasks have.
@@ -29,11 +32,24 @@ pub struct ServiceState {
     stopping: usize,
     /// Tasks that have failed so far.
     failures: usize,
+    /// Those of them whose failure will not go away by waiting. With Compose's lifecycle, a program that exits may
+    /// just be waiting for a dependency.
+    hard_failures: usize,
+    /// Slots whose task is a restart.
+    restarted: usize,
+    /// Those of them that wait for the restart delay.
+    restarting: usize,
+    lost: usize,
+    unhealthy: usize,
+    stopped_by_user: usize,
+    is_compose: bool,
+    /// Whether its last write left the spec as it was, and only replaced the tasks.
+    pub has_same_spec: bool,
     /// Whether a task is missing for which there is no node.
     pub is_unschedulable: bool,
     /// Whether a task has failed and will not be restarted.
     has_final_failure: bool,
-    /// Whether its program has exited, although it is meant to keep running.
+    /// Whether its program has exited, and a deployment is to run it again.
     has_exited: bool,
     update: Option<UpdateState>,
     /// Why the deployment has given up on it.
@@ -65,16 +81,24 @@ impl ServiceState {
         let tasks = state.tasks_of_service(&service.id).map(AsRef::as_ref);
         let tasks: Vec<&Task> =
             tasks.filter(|task| spec.mode != ServiceMode::Global || !is_down(&task.node_id)).collect();
-        let slots = current_tasks(service, &tasks, by_node);
+        let since_start: Vec<&Task> =
+            tasks.iter().copied().filter(|task| !service.has_stopped(task)).collect();
+        let slots = current_tasks(service, &since_start, by_node);
+        let is_compose = service.lifecycle().is_compose();
         let current = || slots.iter().flatten().copied();
         // The node of such a task is drained, or no longer meets the constraints.
         let has_left = |task: &Task| {
             by_node
+                && !task.is_stopped_by_user()
                 && task.desired_state == TaskState::Shutdown
                 && matches!(task.status.state, TaskState::Running | TaskState::Shutdown)
         };
         let newest: Vec<&Task> =
             slots.iter().filter_map(|slot| slot.last().copied()).filter(|task| !has_left(task)).collect();
+        // No other task takes the place of such a one.
+        let is_lost = |task: &Task| {
+            task.spec.lifecycle == Lifecycle::Once && has_started(task) && is_down(&task.node_id)
+        };
         let count = |holds: &dyn Fn(&Task) -> bool| newest.iter().filter(|task| holds(task)).count();
         let wanted = match (spec.mode, service.replicas()) {
             _ if spec.is_stopped() => 0,
@@ -84,7 +108,7 @@ impl ServiceState {
             _ => newest.len().max(1),
         };
         let update = service.update_status.as_ref().map(|status| status.state);
-        let verdict = update.filter(|_| is_changed).and_then(verdict);
+        let verdict = update.filter(|_| is_changed).and_then(|update| verdict(service, update));
         // The tasks of a version that was rolled back are no longer current.
         let erring: Vec<&Task> = if verdict.is_some() || update == Some(UpdateState::RollbackStarted) {
             tasks.clone()
@@ -103,8 +127,13 @@ impl ServiceState {
         let mut this = Self {
             idle: (wanted == 0 && !spec.is_stopped()).then_some(Idle::ScaledToZero),
             wanted,
-            started: count(&|task| has_started(task) && !is_stopping(task)),
-            running: count(&|task| task.status.state == TaskState::Running && !is_stopping(task)),
+            started: count(&|task| has_started(task) && !is_stopping(task) && !task.is_stopped_by_user()),
+            running: count(&|task| {
+                task.status.state == TaskState::Running
+                    && !is_stopping(task)
+                    && task.status.condition.is_none()
+                    && !is_lost(task)
+            }),
             completed: count(&|task| task.status.state == TaskState::Complete),
             preparing: count(&|task| task.status.state == TaskState::Preparing),
             stopping: tasks
@@ -112,7 +141,23 @@ impl ServiceState {
                 .filter(|task| has_started(task) && (wanted == 0 || is_stopping(task)))
                 .count(),
             failures: current().filter(|task| has_failed(task)).count(),
-            has_final_failure: !restarts && count(&has_failed) > 0,
+            hard_failures: current()
+                .filter(|task| has_failed(task) && !(is_compose && task.may_have_run()))
+                .count(),
+            restarted: count(&|task| task.restart_count > 0),
+            restarting: count(&|task| task.restart_count > 0 && task.status.state < TaskState::Starting),
+            lost: count(&is_lost),
+            unhealthy: count(&Task::is_unhealthy),
+            stopped_by_user: count(&Task::is_stopped_by_user),
+            is_compose,
+            has_same_spec: is_changed
+                && service
+                    .previous_spec
+                    .as_deref()
+                    .is_some_and(|previous| is_unchanged(previous, spec, str::to_owned)),
+            // A restart stops the task and creates its successor in one batch.
+            has_final_failure: count(&|task| has_failed(task) && task.desired_state == TaskState::Shutdown)
+                > 0,
             update,
             verdict,
             error: erring.map(|task| task.status.err.clone()).unwrap_or_default(),
@@ -123,8 +168,8 @@ impl ServiceState {
         let pending = count(&|task| task.status.state <= TaskState::Pending && !task.status.err.is_empty());
         let is_nowhere = by_node && wanted > 0 && newest.is_empty() && !this.is_updating();
         this.is_unschedulable = is_nowhere || (pending > 0 && this.running + this.completed < wanted);
-        this.has_exited =
-            restarts && !spec.mode.is_job() && this.completed > 0 && this.started + this.preparing == 0;
+        this.has_exited = this.completed > 0
+            && (is_compose || restarts && !spec.mode.is_job() && this.started + this.preparing == 0);
         this
     }
 
@@ -142,18 +187,49 @@ impl ServiceState {
 
     /// Whether a deployment should start it again although its spec is unchanged. The cause may be gone by now.
     pub fn needs_restart(&self) -> bool {
-        self.has_exited || (self.failures > 0 && !self.is_settled() && !self.is_updating())
+        // With Compose's lifecycle, an update that keeps failing may never end by itself. A container that has started
+        // is left alone, because it may be migrating its data.
+        let is_failing = match self.is_compose {
+            true => self.failures + self.restarting > 0 && self.started + self.completed < self.wanted,
+            false => self.failures > 0 && !self.is_settled() && !self.is_updating(),
+        };
+        self.has_exited || self.stopped_by_user > 0 || is_failing
+    }
+
+    /// Whether it has Compose's lifecycle and a container that does not run. Compose starts those at each `up`, also
+    /// with `--no-recreate`.
+    pub fn needs_start(&self) -> bool {
+        self.is_compose && self.needs_restart()
+    }
+
+    /// Whether a task of it has failed and was restarted.
+    pub fn has_restarted(&self) -> bool {
+        self.is_compose && self.restarted > 0
+    }
+
+    /// Returns the verdict for the case that it does not recover in time, if something is wrong that may still pass.
+    pub fn timeout_verdict(&self) -> Option<&'static str> {
+        if self.stopped_by_user > 0 {
+            Some("it was stopped during the deployment")
+        } else if self.lost > 0 {
+            Some("its node is down")
+        } else if self.unhealthy > 0 {
+            Some("it did not become healthy in time, and keeps running")
+        } else {
+            (self.is_compose && self.restarting > 0)
+                .then_some("it did not stay up in time, and keeps restarting")
+        }
     }
 
     /// Returns why there is nothing to wait for any more.
     pub fn failure(&self) -> Option<String> {
+        let keeps_failing = self.hard_failures >= MAX_TASK_FAILURES && self.running < self.wanted;
         // An update decides by itself when it gives up.
-        let keeps_failing =
-            !self.is_updating() && self.failures >= MAX_TASK_FAILURES && self.running < self.wanted;
+        let has_failed = !self.is_updating() && (self.has_final_failure || keeps_failing);
         match (self.verdict, self.error.as_str()) {
             (Some(verdict), "") => Some(verdict.to_owned()),
             (Some(verdict), error) => Some(format!("{verdict}: {error}")),
-            (None, _) if !self.has_final_failure && !keeps_failing => None,
+            (None, _) if !has_failed => None,
             (None, "") => Some("it does not run".to_owned()),
             (None, error) => Some(error.to_owned()),
         }
@@ -235,8 +311,14 @@ fn readiness(service: &Service) -> String {
     }
 }
 
-fn verdict(update: UpdateState) -> Option<&'static str> {
+fn verdict(service: &Service, update: UpdateState) -> Option<&'static str> {
+    let action = service.spec.update_config.as_ref().map(UpdateConfig::failure_action);
     match update {
+        UpdateState::Paused
+            if service.lifecycle().is_compose() && action == Some(FailureAction::Rollback) =>
+        {
+            Some("the new version failed, and only `gantry rollback` starts the old one again")
+        }
         UpdateState::Paused => Some("the update failed and is paused"),
         UpdateState::RollbackPaused => Some("neither the new version nor the old one runs"),
         UpdateState::RollbackCompleted => Some("the new version failed, and the old one is back"),

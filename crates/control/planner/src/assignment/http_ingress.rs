@@ -1,7 +1,7 @@
 //! The front door as all routers see it: the services that people reach by a host name, and their tasks.
 
 use super::mesh::{addresses_of, gateway_addresses};
-use super::network::lingers;
+use super::network::is_fallback;
 use crate::state::State;
 use crate::status::serves;
 use crate::subnet::address_of;
@@ -77,7 +77,7 @@ fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressS
     };
     let mut tasks = those(serves);
     if tasks.is_empty() {
-        tasks = those(lingers);
+        tasks = those(is_fallback);
     }
     let container = service.spec.task_template.container_spec.as_ref();
     let exposed = service.spec.ports().iter().filter(|port| port.protocol == Transport::Tcp);

@@ -1,7 +1,7 @@
 //! The routing mesh as all nodes see it: the ports that every node answers on, and the addresses of their
 //! tasks.
 
-use super::network::{data_address, finishes, lingers, receives};
+use super::network::{data_address, finishes, is_fallback, receives};
 use crate::state::State;
 use crate::subnet::address_of;
 use crate::table::Keyed;
@@ -72,7 +72,7 @@ fn ingress_ports(state: &State, service: &Service) -> Vec<IngressPort> {
     let (mut tasks, mut leaving) = (those(receives), those(finishes));
     leaving.retain(|task| !tasks.contains(task));
     if tasks.is_empty() {
-        tasks = those(lingers);
+        tasks = those(is_fallback);
     }
     let wakes = state.labels(&service.id).scales_to_zero(&service.spec);
     published

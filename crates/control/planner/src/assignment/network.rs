@@ -57,18 +57,23 @@ fn starts(state: &State, task: &Task) -> bool {
     let container = task.spec.container_spec.as_ref();
     let check = container.and_then(|container| container.healthcheck.as_ref());
     task.status.state == TaskState::Starting
+        && !task.is_stopped_by_user()
         && task.desired_state <= TaskState::Complete
         && check.is_some_and(|check| check.test.first().is_none_or(|word| word != "NONE"))
         && answers(state, &task.node_id)
 }
 
-/// Whether a task gets requests because nobody else does. Its node does not answer, but a container outlives its daemon.
-/// If the managers have given it up, it serves until another one runs.
-pub fn lingers(state: &State, task: &Task) -> bool {
-    let node = state.node(&task.node_id);
-    task.status.state == TaskState::Running
-        && task.desired_state <= TaskState::Shutdown
-        && node.is_some_and(|node| node.status.state == NodeState::Down && !node.status.gone)
+/// Whether a task gets requests if no other does. Either it is unhealthy, which may be the fault of its check. Or its
+/// node does not answer, but a container outlives its daemon: then it serves until another one runs.
+pub fn is_fallback(state: &State, task: &Task) -> bool {
+    let is_silent = |node: &Node| node.status.state == NodeState::Down && !node.status.gone;
+    if state.node(&task.node_id).is_some_and(|node| is_silent(node)) {
+        task.status.state == TaskState::Running
+            && task.desired_state <= TaskState::Shutdown
+            && !task.is_stopped_by_user()
+    } else {
+        task.is_unhealthy() && task.desired_state <= TaskState::Complete && answers(state, &task.node_id)
+    }
 }
 
 /// Whether a task may still be finishing its open requests although it was told to stop.
@@ -280,7 +285,9 @@ fn endpoint(
 /// The DNS names of one container. A node that does not answer keeps its tunnel entries, because perhaps only
 /// its managers cannot reach it, and replies must still arrive. But its containers lose their names.
 fn endpoint_names(state: &State, task: &Task, network: &NetworkId, taken: &HashSet<&str>) -> Vec<String> {
-    let shows = task.desired_state <= TaskState::Complete && task.status.state >= TaskState::Starting;
+    let shows = task.desired_state <= TaskState::Complete
+        && task.status.state >= TaskState::Starting
+        && !task.is_stopped_by_user();
     if !answers(state, &task.node_id) || (!shows && !task.service_id.is_empty()) {
         return Vec::new();
     }
@@ -324,7 +331,7 @@ fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Op
     let aliases = aliases_in(state, service, network).filter(|_| !job::is_transient(&service.spec))?;
     let vips = service.endpoint.virtual_ips.iter().filter(|vip| vip.network_id == *id);
     let (mut backends, mut starting, mut leaving) = (Vec::new(), Vec::new(), Vec::new());
-    let mut lingering = Vec::new();
+    let mut fallback = Vec::new();
     for task in state.tasks_of_service(&service.id) {
         let Some((addresses, _)) = location_of(state, task, id) else { continue };
         if receives(state, task) {
@@ -333,12 +340,12 @@ fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Op
             starting.extend(addresses);
         } else if finishes(state, task) {
             leaving.extend(addresses);
-        } else if lingers(state, task) {
-            lingering.extend(addresses);
+        } else if is_fallback(state, task) {
+            fallback.extend(addresses);
         }
     }
     if backends.is_empty() {
-        backends = if lingering.is_empty() { starting } else { lingering };
+        backends = if fallback.is_empty() { starting } else { fallback };
     }
     backends.sort_unstable();
     backends.dedup();

@@ -16,6 +16,17 @@ pub fn replicated(draft: &mut Draft<'_>, service: &Service, replicas: u64, const
     let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
     let before = draft.edits();
     let slots = slots_of(draft, &service.id, by_number);
+    if service.lifecycle().is_compose() && service.spec.is_stopped() {
+        // The containers stay for their logs. No update may replace them.
+        slots.values().flat_map(Slot::tasks).for_each(|task| draft.desire(task, TaskState::Shutdown));
+        return update::advance(draft, service, &BTreeMap::new());
+    }
+    // A service may start again with fewer replicas than it had.
+    for (_, slot) in slots.range(SlotKey::Replica(replicas.saturating_add(1))..) {
+        if slot.tasks().iter().all(|task| task.spec_version < service.start_version) {
+            slot.tasks().iter().for_each(|task| draft.desire(task, TaskState::Remove));
+        }
+    }
     let (occupied, vacant): (Vec<_>, Vec<_>) =
         slots.iter().partition(|(_, slot)| slot.occupancy(service) != Occupancy::Vacant);
     // The remaining slots still need care. If an update that also added slots is reverted, some of them have

@@ -1,7 +1,7 @@
 //! Restarts: whether a new task follows one that ended in the same slot, and how soon.
 
 use super::slot::Slot;
-use gantry_model::service::{RestartCondition, Service, TaskRestartPolicy};
+use gantry_model::service::{Lifecycle, RestartCondition, Service, TaskRestartPolicy};
 use gantry_model::task::{Task, TaskState};
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,12 @@ use std::time::Duration;
 /// The largest number of attempts that is counted. Each attempt is a record in the store, and a client may
 /// ask for a million.
 const MAX_ATTEMPTS: u64 = 1000;
+
+/// The bounds of the delay in a crash loop, and how long a task must run to reset it. These are Docker's values for
+/// containers.
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
 
 /// What to do after the newest task of a slot has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,15 +28,61 @@ pub enum Verdict {
 /// Decides what to do after the newest task of a slot has ended.
 pub fn verdict(service: &Service, slot: &Slot) -> Verdict {
     let Some(ended) = slot.current() else { return Verdict::After(Duration::ZERO) };
+    if ended.spec_version < service.start_version {
+        return Verdict::After(Duration::ZERO);
+    }
+    if ended.is_stopped_by_user() || (ended.status.state == TaskState::Orphaned && runs_at_most_once(ended)) {
+        return Verdict::Done;
+    }
     if stopped_by_managers(ended) {
         return Verdict::After(Duration::ZERO);
     }
     let default = TaskRestartPolicy::default();
     let policy = service.spec.task_template.restart_policy.as_ref().unwrap_or(&default);
-    if !condition_met(service, ended.status.state) || attempts_used_up(policy, slot, ended) {
+    // Compose's policies count runs. A rejected task has not run, as when it needs a container that is not there yet.
+    let is_retry = service.lifecycle().is_compose() && ended.status.state == TaskState::Rejected;
+    if !(is_retry || condition_met(service, ended.status.state)) || attempts_used_up(policy, slot, ended) {
         return Verdict::Done;
     }
-    Verdict::After(policy.delay())
+    Verdict::After(policy.delay().max(backoff(service, ended)))
+}
+
+/// Returns twice the delay that a task has waited for, if it is a restart that has failed quickly again.
+fn backoff(service: &Service, ended: &Task) -> Duration {
+    // Swarm users repeat a command at a fixed rate by letting it exit with 0.
+    let is_periodic = ended.status.state == TaskState::Complete && !service.lifecycle().is_compose();
+    if ended.restart_count == 0 || is_periodic || succeeded(ended, BACKOFF_RESET_AFTER) {
+        return Duration::ZERO;
+    }
+    let waited = ended.start_after.zip(ended.created_at);
+    let waited = waited
+        .and_then(|(start, created)| start.timestamp().duration_since(created.timestamp()).try_into().ok());
+    Duration::saturating_mul(waited.unwrap_or_default(), 2).clamp(MIN_BACKOFF, MAX_BACKOFF)
+}
+
+/// Returns the restart count for the next task of a slot.
+pub fn restart_count(service: &Service, slot: &Slot) -> u32 {
+    let is_restart = |last: &&Arc<Task>| {
+        last.spec_version == service.spec_version
+            && last.status.state.is_terminal()
+            && !stopped_by_managers(last)
+    };
+    slot.current().filter(is_restart).map_or(0, |last| last.restart_count.saturating_add(1))
+}
+
+/// Whether a task has begun work that must not be repeated if its node is lost.
+pub fn runs_at_most_once(task: &Task) -> bool {
+    task.spec.lifecycle == Lifecycle::Once && task.may_have_run()
+}
+
+/// Whether a task has ended by itself, and its own restart policy would not run it again.
+pub fn has_finished(task: &Task) -> bool {
+    let condition = task.spec.restart_policy.as_ref().and_then(|policy| policy.condition).unwrap_or_default();
+    match task.status.state {
+        TaskState::Complete => condition != RestartCondition::Any,
+        TaskState::Failed => condition == RestartCondition::Never,
+        _ => false,
+    }
 }
 
 /// Whether another task follows one that ended without an error.

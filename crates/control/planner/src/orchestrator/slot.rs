@@ -176,6 +176,7 @@ pub fn fill(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: Optio
         node_id,
         desired_state,
         start_after,
+        restart_count: slot.map_or(0, |slot| restart::restart_count(service, slot)),
         trace: if is_first { service.trace.clone() } else { String::new() },
         ..new_task(draft, service)
     };
@@ -230,6 +231,7 @@ pub fn reconcile(
     }
     match task_fitness(draft, current, constraints) {
         Fitness::Fit => {}
+        unfit if !is_replaceable(draft, current, unfit) => {}
         unfit => {
             // A running task leaves only when its replacement runs. A task that does not run yet can stop at
             // once, and one whose volume is no longer the service's must.
@@ -243,6 +245,12 @@ pub fn reconcile(
             fill(draft, service, key, Some(slot), start);
         }
     }
+}
+
+/// Whether a task that should leave its node gets a successor. That would undo a user's stop, or repeat one-off work.
+fn is_replaceable(draft: &Draft<'_>, task: &Task, fitness: Fitness) -> bool {
+    let stays = task.is_stopped_by_user() || (fitness == Fitness::Lost && restart::runs_at_most_once(task));
+    !stays || volume::is_displaced(&draft.state, task)
 }
 
 /// A task cannot stay on a node if its volume was bound to another one.
@@ -276,6 +284,10 @@ fn has_fixed_address(task: &Task) -> bool {
 
 fn is_superfluous(draft: &mut Draft<'_>, service: &Service, outgoing: &Task, current: &Task) -> bool {
     if outgoing.status.state != TaskState::Running || volume::is_displaced(&draft.state, outgoing) {
+        return true;
+    }
+    // The new version is a one-off, and has done its work.
+    if current.status.state == TaskState::Complete && restart::has_finished(current) {
         return true;
     }
     let is_lost = is_lost(draft, &outgoing.node_id);

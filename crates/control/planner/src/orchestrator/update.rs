@@ -7,9 +7,12 @@
 //!                                     │  │ too many failures
 //!                              pause ◀┘  └▶ rollback_started ─▶ rollback_completed | rollback_paused
 //! ```
+//!
+//! With Compose's lifecycle, there is no automatic rollback once the new version may have written data. The update
+//! pauses if old tasks remain or a new one has failed for good, and otherwise lasts until the new tasks run.
 
-use super::restart::starts_again_after_success;
-use super::slot::{Slot, SlotKey, Start, fill};
+use super::restart::{has_finished, starts_again_after_success};
+use super::slot::{Occupancy, Slot, SlotKey, Start, fill};
 use crate::allocator::lacks_ingress_address;
 use crate::draft::{Draft, host_ports, template_of};
 use crate::index::wanted;
@@ -24,6 +27,10 @@ use std::time::Duration;
 
 /// How long a new task may take to get a node beside the old one.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long an update that cannot be rolled back waits for its restarts to succeed. It is the default of Kubernetes'
+/// `progressDeadlineSeconds`.
+const PROGRESS_DEADLINE: Duration = Duration::from_secs(600);
 
 /// Whether an update is running, or a slot needs one.
 pub fn concerns(draft: &Draft<'_>, service: &Service, slots: &BTreeMap<SlotKey, Slot>) -> bool {
@@ -51,10 +58,20 @@ pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
         return;
     }
     let config = config_of(service);
-    if let Some(failed) = too_many_failures(service, &config, slots)
-        && react_to_failure(draft, service, &config, &failed)
-    {
-        return;
+    if let Some(failed) = too_many_failures(service, &config, slots) {
+        let cause = format!("due to failure or early termination of task {failed}");
+        let may_roll_back = config.failure_action() == FailureAction::Rollback && !is_rolling_back(service);
+        return match may_roll_back.then(|| rollback_hazard(service, slots)).flatten() {
+            None => react_to_failure(draft, service, &config, &cause),
+            Some(_) if dirty.is_empty() && all_recovered(draft, slots, config.monitor()) => {
+                complete(draft, service)
+            }
+            Some(_) if dirty.is_empty() && may_recover(draft, service, slots) => {}
+            Some(hazard) => {
+                let message = format!("update paused {cause}: it is not rolled back, because {hazard}");
+                set_status(draft, service, UpdateState::Paused, &message);
+            }
+        };
     }
     if dirty.is_empty() {
         if all_proven(draft, service, slots, config.monitor()) {
@@ -64,6 +81,16 @@ pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
     }
     if !running {
         set_status(draft, service, UpdateState::Updating, "update in progress");
+    }
+    // The old task of such a slot goes on. Another new one would be a restart that the policy forbids.
+    let (failed, dirty): (Vec<_>, Vec<_>) =
+        dirty.into_iter().partition(|(_, slot)| updated(service, slot).any(has_finished));
+    if dirty.is_empty() && all_proven(draft, service, slots, config.monitor()) {
+        let message = format!(
+            "update paused: {} of the new tasks failed, and the restart policy allows no other",
+            failed.len()
+        );
+        return set_status(draft, service, UpdateState::Paused, &message);
     }
     start_batch(draft, service, &config, slots, dirty);
 }
@@ -130,7 +157,19 @@ fn updated<'s>(service: &Service, slot: &'s Slot) -> impl Iterator<Item = &'s Ta
     slot.tasks().iter().map(AsRef::as_ref).filter(move |task| task.spec_version == version)
 }
 
+/// Whether a task that keeps running counts as failed. One with data may be migrating it, so its update waits.
+fn fails_health_check(service: &Service, task: &Task) -> bool {
+    task.is_unhealthy() && !writes_data(service)
+}
+
+fn writes_data(service: &Service) -> bool {
+    service.spec.task_template.writes_data() || volume::is_exclusive(service)
+}
+
 fn failed_early(service: &Service, task: &Task, monitor: Duration) -> bool {
+    if fails_health_check(service, task) {
+        return true;
+    }
     let failed = match task.status.state {
         TaskState::Failed | TaskState::Rejected => true,
         // One that is not started again has done its work.
@@ -169,12 +208,49 @@ fn too_many_failures(
     if too_many { last } else { None }
 }
 
-/// Pauses the update or rolls it back. Returns whether it did either.
-fn react_to_failure(draft: &mut Draft<'_>, service: &Service, config: &UpdateConfig, task: &str) -> bool {
-    let cause = format!("due to failure or early termination of task {task}");
+/// Returns why a service with Compose's lifecycle must not be rolled back automatically, if it must not.
+fn rollback_hazard(service: &Service, slots: &BTreeMap<SlotKey, Slot>) -> Option<&'static str> {
+    let previous = service.previous_spec.as_deref().filter(|_| service.lifecycle().is_compose())?;
+    let previous = Service { spec: previous.clone(), ..Service::default() };
+    let template = template_of(&previous);
+    let is_old = |task: &&Arc<Task>| *task.spec == *template;
+    slots.values().find_map(|slot| {
+        let old = slot.tasks().iter().rfind(is_old);
+        // The history is limited, so the absence of a newer writer proves nothing.
+        let last_writer = slot.tasks().iter().rfind(|task| task.may_have_run());
+        match old {
+            Some(old) if wanted(old) && old.status.state == TaskState::Running => None,
+            Some(old) if has_finished(old) => Some("the old version would run a second time"),
+            _ if writes_data(service) && !last_writer.as_ref().is_some_and(is_old) => {
+                Some("the new version may have written to its data")
+            }
+            _ => None,
+        }
+    })
+}
+
+/// Whether the restart policy still tries, and the update has time left.
+fn may_recover(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKey, Slot>) -> bool {
+    let has_given_up = |slot: &Slot| {
+        slot.occupancy(service) == Occupancy::Done
+            && slot.current().is_some_and(|task| task.status.state != TaskState::Complete)
+    };
+    let started_at = service.update_status.as_ref().and_then(|status| status.started_at);
+    !slots.values().any(has_given_up) && !draft.passed(started_at, PROGRESS_DEADLINE)
+}
+
+/// Whether the current task of each slot has run for the monitor period, whatever has failed before.
+fn all_recovered(draft: &mut Draft<'_>, slots: &BTreeMap<SlotKey, Slot>, monitor: Duration) -> bool {
+    slots.values().filter_map(Slot::current).all(|task| match task.status.state {
+        TaskState::Running => draft.passed(task.running_at, monitor),
+        state => state == TaskState::Complete && !wanted(task),
+    })
+}
+
+/// Pauses the update or rolls it back.
+fn react_to_failure(draft: &mut Draft<'_>, service: &Service, config: &UpdateConfig, cause: &str) {
     if is_rolling_back(service) {
-        set_status(draft, service, UpdateState::RollbackPaused, &format!("rollback paused {cause}"));
-        return true;
+        return set_status(draft, service, UpdateState::RollbackPaused, &format!("rollback paused {cause}"));
     }
     let previous = service
         .previous_spec
@@ -182,13 +258,11 @@ fn react_to_failure(draft: &mut Draft<'_>, service: &Service, config: &UpdateCon
         .cloned()
         .filter(|_| config.failure_action() == FailureAction::Rollback);
     let Some(previous) = previous else {
-        set_status(draft, service, UpdateState::Paused, &format!("update paused {cause}"));
-        return true;
+        return set_status(draft, service, UpdateState::Paused, &format!("update paused {cause}"));
     };
     if let Err(refusal) = validate::returned_spec(&draft.state, &previous, service) {
         let message = format!("update paused {cause}: it cannot be rolled back: {refusal}");
-        set_status(draft, service, UpdateState::Paused, &message);
-        return true;
+        return set_status(draft, service, UpdateState::Paused, &message);
     }
     let mut back = service.clone();
     back.spec = previous;
@@ -196,7 +270,6 @@ fn react_to_failure(draft: &mut Draft<'_>, service: &Service, config: &UpdateCon
     back.spec_version += 1;
     draft.put_service(back.clone());
     set_status(draft, &back, UpdateState::RollbackStarted, &format!("update rolled back {cause}"));
-    true
 }
 
 /// Whether every new task has run for the time in which it is monitored.
@@ -284,7 +357,8 @@ fn is_in_flight(draft: &mut Draft<'_>, service: &Service, slot: &Slot, delay: Du
     if slot.earlier().iter().all(|task| task.spec_version == service.spec_version) {
         return false;
     }
-    if updated(service, slot).any(|task| task.status.state.is_terminal()) {
+    if updated(service, slot).any(|task| task.status.state.is_terminal() || fails_health_check(service, task))
+    {
         return false;
     }
     current.status.state < TaskState::Running || !draft.passed(current.running_at, delay)

@@ -13,6 +13,7 @@ use gantry_model::service::{
     ContainerSpec, EndpointMode, EndpointSpec, NetworkAttachmentConfig, PortConfig, PublishMode, Service,
     ServiceMode, ServiceSpec, TaskResources, TaskRuntime, TaskSpec, UpdateConfig,
 };
+use gantry_model::service::{LIFECYCLE_LABEL, Lifecycle};
 use gantry_model::task_template;
 use gantry_model::team::named_owner;
 use std::collections::BTreeSet;
@@ -43,6 +44,8 @@ pub fn service_spec(
     let calls = function.map_or(0, |function| function.at_once + function.warm);
     wanted.task_template.calls = u16::try_from(calls).unwrap_or(u16::MAX);
     handover::check(&mut wanted)?;
+    wanted.task_template.lifecycle =
+        Lifecycle::from_spec(&wanted).or_else(|error| spec(format!("label {LIFECYCLE_LABEL}: {error}")))?;
     // The networks stay where the client gave them, beside the template or in it, because it looks for them
     // there.
     wanted.networks = wanted.networks.filter(|networks| !networks.is_empty());

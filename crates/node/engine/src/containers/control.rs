@@ -16,6 +16,7 @@ use crate::request::UpdateRequest;
 use crate::run::Run;
 use crate::signal;
 use crate::spec::limits;
+use crate::view::ContainerView;
 use gantry_model::container::{ContainerStatus, RestartPolicy, StopTimeout, check_name};
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -47,7 +48,8 @@ impl Containers {
         let container = self.index.find(reference)?;
         let Some(run) = container.run() else { return Ok(()) };
         let (signal, timeout) = {
-            let record = container.record();
+            let mut record = container.record();
+            record.state.is_halted = true;
             (stop_signal(&record), self.grace_period(&record, None))
         };
         self.end_run(&container, run, signal, timeout).await
@@ -276,6 +278,51 @@ impl Containers {
         self.index.find(reference).is_ok_and(|container| container.record().stopped_by_user)
     }
 
+    /// Refuses every later start of a container, with this reason. A start that is in progress finishes first, so a
+    /// stop after this call is final.
+    pub async fn disable(&self, reference: &str, reason: String) {
+        let Ok(container) = self.index.find(reference) else { return };
+        let _operation = container.operation.lock().await;
+        let is_new = container.record().start_refusal.replace(reason).is_none();
+        if is_new && !container.life.borrow().removed {
+            self.index.save_later(&container);
+        }
+    }
+
+    /// Whether [`Containers::disable`] was called for a container.
+    pub fn is_disabled(&self, reference: &str) -> bool {
+        self.index.find(reference).is_ok_and(|container| container.record().start_refusal.is_some())
+    }
+
+    /// Waits until `holds` accepts a container. It is asked at once, and after each start, exit and change of health,
+    /// but never in the middle of an operation.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container is removed.
+    pub async fn wait_until(
+        &self,
+        reference: &str,
+        mut holds: impl FnMut(&ContainerView) -> bool,
+    ) -> Result<Box<ContainerView>> {
+        let container = self.index.find(reference)?;
+        let mut life = container.life.subscribe();
+        loop {
+            {
+                let _operation = container.operation.lock().await;
+                if life.borrow_and_update().removed {
+                    return Err(Error::NoSuchContainer(container.id.to_string()));
+                }
+                let view = self.view(&container);
+                if holds(&view) {
+                    return Ok(Box::new(view));
+                }
+            }
+            // The sender belongs to the container.
+            let _changed = life.changed().await;
+        }
+    }
+
     /// Waits until a container is not between the stop and the start of a restart.
     pub async fn restarted(&self, reference: &str) -> Result<()> {
         let container = self.index.find(reference)?;
@@ -317,6 +364,8 @@ impl Containers {
             this.thaw(&container).await?;
             container.step(Step::Unpaused, "unpause")?;
             this.index.event(&container, "unpause", &[]);
+            // Its health counts again.
+            container.life.send_modify(|_| {});
             this.index.save(&container).await
         })
         .await

@@ -61,6 +61,10 @@ impl Containers {
             }
             ContainerStatus::Created | ContainerStatus::Exited | ContainerStatus::Restarting => {}
         }
+        let refusal = container.record().start_refusal.clone();
+        if let Some(reason) = refusal {
+            return Err(refused("start", container, &reason));
+        }
         container.cancel_restart();
         if container.record().has_run {
             // The start replaces the monitor's folder, which may be the only place that knows the last end. The writer logs errors.
@@ -129,6 +133,7 @@ impl Containers {
             record.state.error.clear();
             record.state.lease_expired = false;
             record.state.oom_killed = false;
+            record.state.is_halted = false;
             if let Some(health) = &mut record.state.health {
                 (health.status, health.failing_streak) = (HealthStatus::Starting, 0);
             }

@@ -176,8 +176,13 @@ fn http_ingress_warnings(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
             && !gantry_model::handover::is_label(key)
             && !key.starts_with(job::PREFIX)
             && ![team::OWNER_LABEL, team::SCHEDULER_LABEL].contains(&key.as_str())
-            && ![job::SINGLETON_LABEL, gantry_model::qos_class::LABEL, gantry_model::fault::EXEMPT_LABEL]
-                .contains(&key.as_str())
+            && ![
+                gantry_model::service::LIFECYCLE_LABEL,
+                job::SINGLETON_LABEL,
+                gantry_model::qos_class::LABEL,
+                gantry_model::fault::EXEMPT_LABEL,
+            ]
+            .contains(&key.as_str())
     };
     let unknown =
         spec.labels.keys().filter(is_unknown).map(|key| format!("label {key} has no meaning for Gantry"));

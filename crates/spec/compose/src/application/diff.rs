@@ -15,7 +15,7 @@ const SENSITIVE_WORDS: [&str; 9] =
 
 /// Compose keys by the path of a field in `ContainerSpec`, `TaskSpec` or `ServiceSpec`. Other paths are converted to
 /// snake case. An empty key stands for a field that users do not set.
-const KEYS: [(&str, &str); 46] = [
+const KEYS: [(&str, &str); 47] = [
     ("Args", "command"),
     ("Command", "entrypoint"),
     ("Dir", "working_dir"),
@@ -60,6 +60,7 @@ const KEYS: [(&str, &str); 46] = [
     ("GantryCalls", ""),
     ("GantrySingleton", ""),
     ("GantryHandover", ""),
+    ("GantryLifecycle", ""),
     ("ForceUpdate", ""),
     ("Runtime", ""),
 ];

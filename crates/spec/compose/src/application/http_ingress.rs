@@ -6,7 +6,7 @@
 use super::{Diagnostics, ServiceContext, service_name};
 use crate::tree::{Node, Value};
 use gantry_model::http_ingress::{SCALE_PREFIX, all_labels};
-use gantry_model::service::ServiceSpec;
+use gantry_model::service::{LIFECYCLE_LABEL, ServiceSpec};
 use gantry_model::{function, handover, job};
 use std::collections::BTreeMap;
 
@@ -49,6 +49,7 @@ pub fn labels(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap
             }
             ("schedule" | "singleton", _) => add(job_label(key), key, node),
             ("job" | "faults", _) => {}
+            ("lifecycle", _) => add(LIFECYCLE_LABEL.to_owned(), key, node),
             ("class", _) => add(gantry_model::qos_class::LABEL.to_owned(), key, node),
             ("owner", _) => add(gantry_model::team::OWNER_LABEL.to_owned(), key, node),
             ("function", _) => add(function::LABEL.to_owned(), key, node),
@@ -79,7 +80,7 @@ pub fn check(subject: &ServiceContext<'_>, spec: &ServiceSpec, notes: &mut Diagn
     };
     let has = |key: &str| all_labels(spec).any(|(label, _)| label.strip_prefix("gantry.http.") == Some(key));
     for (key, _) in entries.iter().filter(|(key, _)| has(key.as_ref()) && !has("host")) {
-        let reason = "without a host there are only schedule, singleton, job, autoscale, function, class, owner, faults, sockets and handover; the other settings of a job stand below job";
+        let reason = "without a host there are only schedule, singleton, job, autoscale, function, lifecycle, class, owner, faults, sockets and handover; the other settings of a job stand below job";
         notes.refuse(subject.path(&format!("{KEY}.{key}")), reason);
     }
 }

@@ -7,12 +7,13 @@ use crate::model::{
     Deploy, DeployMode, FailureAction as OnFailure, MountKind, Order, PortMode, Resource, Restart,
     RestartCondition as Condition, RestartPolicy, Test, Update,
 };
+use gantry_model::http_ingress::is_scaled;
 use gantry_model::job::is_singleton;
 use gantry_model::node::NodePlatform;
 use gantry_model::service::{
-    DiscreteResource, FailureAction, GenericResource, LogDriver, Placement, PlacementPreference,
-    ResourceRequirements, RestartCondition, ServiceMode, ServiceSpec, SpreadOver, TaskResources,
-    TaskRestartPolicy, UpdateConfig, UpdateOrder,
+    DiscreteResource, FailureAction, GenericResource, LIFECYCLE_LABEL, Lifecycle, LogDriver, Placement,
+    PlacementPreference, ResourceRequirements, RestartCondition, ServiceMode, ServiceSpec, SpreadOver,
+    TaskResources, TaskRestartPolicy, UpdateConfig, UpdateOrder,
 };
 use std::time::Duration;
 
@@ -42,15 +43,49 @@ pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut D
             ..update(subject, deploy.rollback_config.as_ref(), usual)
         });
     }
+    // Compose has neither autoscaling nor singletons, and both are meant to keep a service available.
+    let heals = !lifecycle(subject, &deploy, spec, notes).is_compose()
+        || is_scaled(spec)
+        || is_singleton(spec) == Ok(true);
+    let usual = if heals { RestartCondition::OnFailure } else { RestartCondition::Never };
     let template = &mut spec.task_template;
     template.resources = resources(subject, &deploy, notes);
-    template.restart_policy = Some(restart(subject, deploy.restart_policy.as_ref()));
+    template.restart_policy = Some(restart(subject, deploy.restart_policy.as_ref(), usual));
     template.placement = placement(subject, &deploy);
     template.log_driver = subject
         .service
         .logging
         .as_ref()
         .map(|logging| LogDriver { name: logging.driver.clone(), options: logging.options.clone() });
+}
+
+/// Gives the service Compose's lifecycle, unless its file asks for another one. Returns the one that applies.
+fn lifecycle(
+    subject: &ServiceContext<'_>,
+    deploy: &Deploy,
+    spec: &mut ServiceSpec,
+    notes: &mut Diagnostics,
+) -> Lifecycle {
+    let writes = spec.task_template.writes_data();
+    let is_asked = spec.labels.contains_key(LIFECYCLE_LABEL);
+    let is_once = writes
+        && restart(subject, deploy.restart_policy.as_ref(), RestartCondition::Any).condition
+            == Some(RestartCondition::Never);
+    let usual = if is_once { Lifecycle::Once } else { Lifecycle::Compose };
+    spec.labels.entry(LIFECYCLE_LABEL.to_owned()).or_insert_with(|| usual.to_string());
+    let lifecycle = Lifecycle::from_spec(spec).unwrap_or_else(|error| {
+        notes.refuse(subject.path("x-gantry.lifecycle"), error.to_string());
+        usual
+    });
+    if !is_asked && !lifecycle.is_compose() {
+        spec.labels.remove(LIFECYCLE_LABEL);
+    }
+    let action = deploy.update_config.as_ref().and_then(|update| update.failure_action);
+    if writes && lifecycle.is_compose() && action == Some(OnFailure::Rollback) {
+        let reason = "the old version is not started on data that the new one may have written to. To allow that, set x-gantry.lifecycle to swarm";
+        notes.ignore(subject.path("deploy.update_config.failure_action"), reason);
+    }
+    lifecycle
 }
 
 fn mode(subject: &ServiceContext<'_>, deploy: &Deploy, notes: &mut Diagnostics) -> ServiceMode {
@@ -118,8 +153,12 @@ fn update(subject: &ServiceContext<'_>, given: Option<&Update>, order: UpdateOrd
     }
 }
 
-/// `deploy.restart_policy` goes before `restart`. Without both, a container starts again after a failure.
-fn restart(subject: &ServiceContext<'_>, given: Option<&RestartPolicy>) -> TaskRestartPolicy {
+/// `deploy.restart_policy` goes before `restart`. `usual` applies without both.
+fn restart(
+    subject: &ServiceContext<'_>,
+    given: Option<&RestartPolicy>,
+    usual: RestartCondition,
+) -> TaskRestartPolicy {
     let (condition, attempts) = match (given.and_then(|policy| policy.condition), subject.service.restart) {
         (Some(Condition::Any | Condition::Always | Condition::UnlessStopped), _) => {
             (RestartCondition::Any, None)
@@ -131,7 +170,7 @@ fn restart(subject: &ServiceContext<'_>, given: Option<&RestartPolicy>) -> TaskR
         (None, Some(Restart::OnFailure(most))) => (RestartCondition::OnFailure, most.map(u64::from)),
         (None, Some(Restart::No)) => (RestartCondition::Never, None),
         (None, None) if given.is_some() => (RestartCondition::Any, None),
-        (None, None) => (RestartCondition::OnFailure, None),
+        (None, None) => (usual, None),
     };
     let given = given.cloned().unwrap_or_default();
     TaskRestartPolicy {

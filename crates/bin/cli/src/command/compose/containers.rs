@@ -6,6 +6,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use gantry_compose::application::{LABEL_PROJECT, LABEL_SERVICE, service_name};
+use gantry_model::task::TaskCondition;
 use serde_json::Value;
 
 /// A running container.
@@ -79,6 +80,11 @@ pub async fn of_application(project: &str, service: &str, context: &Context) -> 
     }
 }
 
+/// Whether a user has stopped the container of a task.
+pub fn is_stopped(task: &Value) -> bool {
+    task.text("Status.GantryCondition") == TaskCondition::Stopped.as_str()
+}
+
 /// The running containers of a service, by their numbers.
 pub async fn running(service: &str, context: &Context) -> Result<Vec<Container>> {
     let filters = [format!("service={service}"), "desired-state=running".to_owned()];
@@ -88,9 +94,15 @@ pub async fn running(service: &str, context: &Context) -> Result<Vec<Container>>
         // This fails if there is no such service.
         let _service: Value = context.client.get(format!("/services/{}", segment(service))).await?;
     }
-    let mut running: Vec<&Value> =
-        tasks.list("").iter().filter(|task| task.text("Status.State") == "running").collect();
-    running.sort_by_key(|task| task.int("Slot"));
+    let is_alive =
+        |task: &&Value| matches!(task.text("Status.State"), "starting" | "running") && !is_stopped(task);
+    let mut running: Vec<&Value> = tasks.list("").iter().filter(is_alive).collect();
+    // One that is not healthy yet counts only if it is alone in its slot.
+    let slot = |task: &Value| {
+        (task.int("Slot"), if task.int("Slot") == 0 { task.text("NodeID").to_owned() } else { String::new() })
+    };
+    running.sort_by_key(|task| (slot(task), task.text("Status.State") == "starting"));
+    running.dedup_by(|later, first| slot(later) == slot(first) && later.text("Status.State") == "starting");
     let nodes = Nodes::read(context).await?;
     let container = |task: &&Value| Container {
         id: task.text("Status.ContainerStatus.ContainerID").to_owned(),

@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use clap::Args;
 use futures_util::StreamExt;
 use gantry_compose::Project;
-use gantry_compose::model::{Condition, Restart};
+use gantry_compose::model::Condition;
 use std::collections::BTreeSet;
 
 /// Until when an application runs.
@@ -34,19 +34,12 @@ impl ExitCondition {
         !self.abort_on_container_exit && !self.abort_on_container_failure && self.exit_code_from.is_none()
     }
 
-    /// Makes room for a run that has nothing to do with the last one. Containers that end are not started again, unless the
-    /// files say so.
-    pub async fn prepare(&self, project: &mut Project, context: &Context) -> Result<()> {
+    /// Removes the services of an earlier run, so that their containers do not count.
+    pub async fn prepare(&self, project: &Project, context: &Context) -> Result<()> {
         if let Some(unknown) =
             self.exit_code_from.as_ref().filter(|name| !project.services.contains_key(*name))
         {
             return Err(Error::invalid(format!("--exit-code-from: no such service: {unknown}")));
-        }
-        for service in project.services.values_mut() {
-            let has_policy = service.deploy.as_ref().is_some_and(|deploy| deploy.restart_policy.is_some());
-            if !has_policy {
-                service.restart.get_or_insert(Restart::No);
-            }
         }
         // A node that is in no cluster yet has no services.
         if project::services(&project.name, context).await.unwrap_or_default().is_empty() {

@@ -123,10 +123,17 @@ async fn writers(name: &str, arguments: &Arguments, context: &Context) -> Result
     let writer = |task: &Value| {
         let service = chosen.iter().find(|service| service.text("ID") == task.text("ServiceID"))?;
         let has_written = !task.text("Status.ContainerStatus.ContainerID").is_empty()
-            && !matches!(task.text("Status.State"), "ready" | "preparing" | "starting" | "accepted");
+            && match task.text("Status.State") {
+                "ready" | "preparing" | "accepted" => false,
+                // Following a container that has not started yet would end at once.
+                "starting" => !arguments.follow || !task.text("Status.GantryCondition").is_empty(),
+                _ => true,
+            };
+        // Compose keeps a container, and so its log, when it is restarted or stopped.
+        let is_same = task.at("Spec.ContainerSpec") == service.at("Spec.TaskTemplate.ContainerSpec");
         let is_meant = arguments.index.is_none_or(|index| index == task.int("Slot"));
         let key = project::key(service);
-        (has_written && is_meant && is_current(task, service)).then(|| Writer {
+        (has_written && is_meant && (is_same || is_current(task, service))).then(|| Writer {
             id: task.text("Status.ContainerStatus.ContainerID").to_owned(),
             node: task.text("NodeID").to_owned(),
             name: format!("{key}-{}", task.int("Slot")),

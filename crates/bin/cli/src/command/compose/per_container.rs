@@ -60,7 +60,7 @@ pub struct Stats {
 /// Arguments of `kill`.
 #[derive(Debug, Args)]
 pub struct Kill {
-    /// Signal to send. After one that ends the container, another one takes its place
+    /// Signal to send. After KILL or its stop signal, the container stays stopped
     #[arg(short, long, default_value = "KILL")]
     signal: String,
     /// Remove services of this application that are no longer in its files

@@ -1,6 +1,6 @@
 //! `gantry compose ps`: the containers of an application, on all nodes.
 
-use super::containers::Nodes;
+use super::containers::{Nodes, is_stopped};
 use super::{Files, project};
 use crate::client::{Call, Query};
 use crate::command::container::ps::row;
@@ -71,6 +71,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         context.client.json(Call::get("/tasks").query(Query::new().filters(&filters)?)).await?;
     let of_chosen = |task: &&Value| chosen.iter().any(|service| service.text("ID") == task.text("ServiceID"));
     let mut tasks: Vec<&Value> = tasks.list("").iter().filter(of_chosen).collect();
+    tasks.retain(|task| arguments.all || !states.is_empty() || !is_stopped(task));
     let key = |task: &Value| {
         let service = chosen.iter().find(|service| service.text("ID") == task.text("ServiceID"));
         service.map(project::key).unwrap_or_default()
@@ -112,6 +113,9 @@ fn list(rows: Vec<Row>, has_nodes: bool) -> List {
         ("STATUS", "Status"),
         ("PORTS", "Ports"),
     ];
+    if rows.iter().flatten().any(|(field, count)| *field == "Restarts" && count != "0") {
+        columns.insert(columns.len() - 1, ("RESTARTS", "Restarts"));
+    }
     if has_nodes {
         columns.push(("NODE", "Node"));
     }
@@ -121,6 +125,7 @@ fn list(rows: Vec<Row>, has_nodes: bool) -> List {
         ("HEALTH", "Health"),
         ("PROJECT", "Project"),
         ("EXIT CODE", "ExitCode"),
+        ("RESTARTS", "Restarts"),
         ("ERROR", "Error"),
         ("NODE", "Node"),
     ]);
@@ -182,6 +187,7 @@ impl Containers {
             ("Service", key.to_owned()),
             ("Project", project.to_owned()),
             ("ExitCode", task.int("Status.ContainerStatus.ExitCode").to_string()),
+            ("Restarts", task.int("GantryRestartCount").to_string()),
             ("Error", error.to_owned()),
             ("Node", self.hosts.get(node).cloned().unwrap_or_else(|| node.to_owned())),
         ]);

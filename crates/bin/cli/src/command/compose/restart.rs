@@ -2,13 +2,13 @@
 
 use super::deployment::{Deployments, IfRunning};
 use super::labels::stored_dependencies;
-use super::stop::{ServiceSelection, give_containers, redeploy};
+use super::stop::{ServiceSelection, give_containers, redeploy, start_order};
 use super::{Files, project};
 use crate::command::service::update::read_spec;
 use crate::context::Context;
 use crate::error::Result;
-use crate::json::JsonPath;
 use clap::Args;
+use gantry_model::job::is_transient;
 use gantry_resources::application::{Component, Recreate};
 use serde_json::Value;
 
@@ -28,16 +28,18 @@ pub struct Arguments {
 /// Replaces the containers.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let is_quiet = arguments.which.quiet || files.is_quiet();
-    let name = project::name(files, context).await?;
+    let (name, project) = project::named(files, context).await?;
     let services = async || arguments.services(&name, context).await;
     let change = |stored: &Value, service: &mut Component| {
         give_containers(stored, &mut service.spec);
+        service.depends_on = start_order(&service.spec);
         service.recreate = Recreate::Always;
     };
     redeploy(
         &Deployments::new(&name, is_quiet, context),
         IfRunning::Wait,
         arguments.timeout,
+        project.as_ref(),
         services,
         change,
         context,
@@ -51,8 +53,10 @@ impl Arguments {
         let named = &self.which.services;
         let mut chosen = project::chosen(name, named, context).await?;
         if named.is_empty() {
-            // A service that has completed runs again only if it is named.
-            chosen.retain(|service| service.text("Spec.TaskTemplate.RestartPolicy.Condition") != "none");
+            // A job runs again only if it is named.
+            chosen.retain(|service| {
+                !read_spec(service).is_ok_and(|spec| spec.mode.is_job() || is_transient(&spec))
+            });
         } else if !self.no_deps {
             let follows = |service: &Value| {
                 let dependencies =

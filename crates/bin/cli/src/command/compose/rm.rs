@@ -1,7 +1,7 @@
 //! `gantry compose rm`: removes services that are stopped, or have done their work. Volumes with names, networks and the
 //! other services stay. `gantry up` makes them again.
 
-use super::containers::Nodes;
+use super::containers::{Nodes, is_stopped};
 use super::deployment::{Deployments, IfRunning};
 use super::report::Report;
 use super::{Files, down, grace_period, project};
@@ -46,7 +46,8 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     if !arguments.stop {
         let tasks: Value =
             context.client.json(Call::get("/tasks").query(project::of_application(&name)?)).await?;
-        let goes_on = |task: &&Value| !TERMINAL_STATES.contains(&task.text("Status.State"));
+        let goes_on =
+            |task: &&Value| !TERMINAL_STATES.contains(&task.text("Status.State")) && !is_stopped(task);
         let busy: Vec<&str> =
             tasks.list("").iter().filter(goes_on).map(|task| task.text("ServiceID")).collect();
         // A job has no container between its runs.

@@ -2,18 +2,20 @@
 
 use super::deployment::{Deployments, IfRunning};
 use super::labels::stored_dependencies;
-use super::{Files, grace_period, project};
+use super::{Files, grace_period, mounted_files, project};
 use crate::command::service::update;
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::JsonPath;
 use clap::Args;
+use gantry_compose::Project;
 use gantry_compose::application::LABEL_SCALE;
 use gantry_model::http_ingress::is_scaled;
 use gantry_model::service::{STOPPED_CONSTRAINT, ServiceMode, ServiceSpec};
-use gantry_resources::application::Component;
 use gantry_resources::application::api::DeployRequest;
+use gantry_resources::application::{Component, Dependencies, Recreate};
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// Arguments of `stop`.
 #[derive(Debug, Args)]
@@ -44,23 +46,44 @@ pub async fn stop(arguments: Stop, files: Files, context: &Context) -> Result<()
     let if_running = if which.services.is_empty() { IfRunning::Cancel } else { IfRunning::Wait };
     let services = async || without_jobs(project::chosen(&name, &which.services, context).await);
     let change = |_: &Value, service: &mut Component| take_containers(&mut service.spec);
-    redeploy(&Deployments::new(&name, is_quiet, context), if_running, timeout, services, change, context)
-        .await
+    redeploy(
+        &Deployments::new(&name, is_quiet, context),
+        if_running,
+        timeout,
+        None,
+        services,
+        change,
+        context,
+    )
+    .await
 }
 
 /// Starts as many containers as there were before the stop, in dependency order.
 pub async fn start(arguments: ServiceSelection, files: Files, context: &Context) -> Result<()> {
     let is_quiet = arguments.quiet || files.is_quiet();
-    let name = project::name(files, context).await?;
+    let (name, project) = project::named(files, context).await?;
     let services = async || without_jobs(project::chosen(&name, &arguments.services, context).await);
     let change = |stored: &Value, service: &mut Component| {
         give_containers(stored, &mut service.spec);
-        service.depends_on = stored_dependencies(&service.spec);
-        // Services that run stay as they are.
-        service.depends_on.values_mut().for_each(|dependency| dependency.restart = false);
+        service.depends_on = start_order(&service.spec);
     };
-    redeploy(&Deployments::new(&name, is_quiet, context), IfRunning::Wait, None, services, change, context)
-        .await
+    redeploy(
+        &Deployments::new(&name, is_quiet, context),
+        IfRunning::Wait,
+        None,
+        project.as_ref(),
+        services,
+        change,
+        context,
+    )
+    .await
+}
+
+/// Returns the dependencies of a stored service. They only order the starts, and restart nothing.
+pub fn start_order(spec: &ServiceSpec) -> Dependencies {
+    let mut dependencies = stored_dependencies(spec);
+    dependencies.values_mut().for_each(|dependency| dependency.restart = false);
+    dependencies
 }
 
 /// Stops a replicated or a global service.
@@ -96,11 +119,12 @@ fn without_jobs(services: Result<Vec<Value>>) -> Result<Vec<Value>> {
 }
 
 /// Deploys existing services with a change, and waits for the result. `timeout` replaces the grace period of their
-/// containers.
+/// containers. Those that start get the current contents of the secrets and configs of `project`.
 pub async fn redeploy(
     deployments: &Deployments<'_>,
     if_running: IfRunning,
     timeout: Option<i64>,
+    project: Option<&Project>,
     services: impl AsyncFn() -> Result<Vec<Value>>,
     change: impl Fn(&Value, &mut Component),
     context: &Context,
@@ -108,14 +132,26 @@ pub async fn redeploy(
     loop {
         let mut request =
             DeployRequest { generation: deployments.idle(if_running).await?, ..DeployRequest::default() };
+        let mut starting = BTreeSet::new();
         for stored in services().await? {
             let mut service = Component::from(update::read_spec(&stored)?);
+            let was_stopped = service.spec.is_stopped();
             change(&stored, &mut service);
+            if was_stopped || service.recreate == Recreate::Always {
+                starting.insert(project::key(&stored).to_owned());
+            }
             grace_period::give(stored.text("ID"), timeout, context).await?;
             request.services.insert(project::key(&stored).to_owned(), service);
         }
         if request.services.is_empty() {
             return Ok(());
+        }
+        let specs = request.services.iter_mut().filter(|(key, _)| starting.contains(*key));
+        let specs = specs.map(|(key, service)| (key.as_str(), &mut service.spec)).collect();
+        if let Some(project) = project
+            && let Err(error) = mounted_files::refresh(project, specs, deployments, context).await
+        {
+            eprintln!("WARNING: secrets and configs keep their stored contents: {}", error.sentence());
         }
         if let Some(submitted) = deployments.submit(request).await? {
             return deployments.follow(&submitted).await.map(drop);

@@ -66,7 +66,7 @@ pub struct Arguments {
     /// Kill containers that are replaced after so many seconds [default: the services' grace period]
     #[arg(short, long, value_name = "SECONDS", allow_hyphen_values = true)]
     timeout: Option<i64>,
-    /// Give up if not everything runs after so many seconds [default: never]
+    /// Give up if not everything runs after so many seconds [default: when a service has been unhealthy or restarting for 60 seconds]
     #[arg(long, value_name = "SECONDS")]
     wait_timeout: Option<u64>,
     /// Fail if a deployment of the application is running, instead of waiting for it
@@ -124,12 +124,12 @@ pub async fn run(mut arguments: Arguments, files: Files, context: &Context) -> R
     let menu = "there is none: --watch carries changes into the containers, and `gantry dashboard` shows all in a browser";
     refuse(&[(arguments.menu, "--menu", menu)])?;
     arguments.quiet |= files.is_quiet();
-    let mut project = project::read(files.clone(), arguments.services.clone(), context).await?;
+    let project = project::read(files.clone(), arguments.services.clone(), context).await?;
     let origin = Origin { text: project.dir.clone(), has_made_file: false };
     let (until, output) = (std::mem::take(&mut arguments.until), std::mem::take(&mut arguments.output));
     let shown = output.services(&project)?;
     if !until.is_never() && !arguments.dry_run {
-        until.prepare(&mut project, context).await?;
+        until.prepare(&project, context).await?;
         let outcome = run_project(arguments, project.clone(), origin, context).await;
         return until.run(&project, outcome, &output.lines(shown)?, context).await;
     }

@@ -99,7 +99,9 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
 async fn is_stopping_writer(service: &Value, context: &Context) -> Result<bool> {
     let query = Query::new().filters(&[format!("service={}", service.text("ID"))])?;
     let tasks: Value = context.client.json(Call::get("/tasks").query(query)).await?;
-    for task in tasks.list("").iter().filter(|task| task.text("DesiredState") == "remove") {
+    for task in
+        tasks.list("").iter().filter(|task| matches!(task.text("DesiredState"), "shutdown" | "remove"))
+    {
         if STATES.contains(&task.text("Status.State"))
             && !task.list("Status.ContainerStatus.GantryVolumes").is_empty()
         {

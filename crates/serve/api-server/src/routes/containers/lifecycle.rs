@@ -6,11 +6,10 @@ use bytes::Bytes;
 use futures_util::stream::once;
 use gantry_api::container::{WaitError, WaitResponse};
 use gantry_auth::PinnedId;
-use gantry_engine::{ErrorKind, MountPoint, RemoveOptions, WaitCondition};
+use gantry_engine::{ErrorKind, RemoveOptions, WaitCondition};
 use gantry_executor::{LABEL_SERVICE_NAME, LABEL_TASK_ID};
 use gantry_http_server::{ApiError, Reply, RequestContext, stream};
-use gantry_model::container::StopTimeout;
-use gantry_model::task_volume::is_system_path;
+use gantry_model::container::{ContainerStatus, StopTimeout};
 use http::{HeaderMap, StatusCode, header};
 use jiff::Timestamp;
 
@@ -28,25 +27,20 @@ pub(super) async fn start(
     if call.query.text("checkpoint").is_some() {
         return Err(ApiError::not_implemented("checkpoints are not supported"));
     }
-    check_not_replaced(&daemon, &id)?;
+    check_not_prepared(&daemon, &id)?;
     daemon.engine.containers.start(&id).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-/// Refuses to start the container of a task that can write to data. The managers replace a task whose container has
-/// stopped, and nothing would keep the two containers apart.
-fn check_not_replaced(daemon: &Daemon, id: &str) -> Result<(), ApiError> {
+/// Refuses to start a task's container ahead of its node, which may be waiting for another writer of the same data.
+fn check_not_prepared(daemon: &Daemon, id: &str) -> Result<(), ApiError> {
     let view = daemon.engine.containers.get(id)?;
-    let service = view.spec.program.labels.get(LABEL_SERVICE_NAME);
-    let is_task = view.spec.program.labels.contains_key(LABEL_TASK_ID) && !view.state.alive();
-    let Some(service) = service.filter(|_| is_task) else { return Ok(()) };
-    let is_data = |mount: &&MountPoint| {
-        mount.r#type == "volume" || mount.r#type == "bind" && !is_system_path(&mount.source)
-    };
-    let Some(mount) = view.mounts.iter().filter(|mount| mount.rw).find(is_data) else { return Ok(()) };
+    let labels = &view.spec.program.labels;
+    let is_prepared = labels.contains_key(LABEL_TASK_ID) && view.state.status == ContainerStatus::Created;
+    let Some(service) = labels.get(LABEL_SERVICE_NAME).filter(|_| is_prepared) else { return Ok(()) };
     Err(ApiError::conflict(format!(
-        "cannot start container {}: service {service} manages it, and another of its containers may write to {}. To get a new container, run `gantry service update --force {service}`",
-        view.name, mount.destination
+        "cannot start container {}: service {service} starts its own containers. See what it waits for with `gantry service ps {service}`",
+        view.name
     )))
 }
 
@@ -56,7 +50,7 @@ pub(super) async fn stop(daemon: Shared, PinnedId(id): PinnedId, call: RequestCo
 }
 
 pub(super) async fn restart(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
-    check_not_replaced(&daemon, &id)?;
+    check_not_prepared(&daemon, &id)?;
     daemon.engine.containers.restart(&id, call.query.text("signal"), timeout(&call)?).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }

@@ -143,7 +143,7 @@ pub fn inspect(container: &ContainerView) -> ContainerInspect {
         hosts_path: path(&container.hosts_path),
         log_path: path(&container.log_path),
         name: format!("/{}", container.name),
-        restart_count: i64::from(container.restart_count),
+        restart_count: i64::from(gantry_executor::restart_count(container)),
         mount_label: container.confinement.mount_label.clone(),
         process_label: container.confinement.process_label.clone(),
         app_armor_profile: container.confinement.apparmor_profile.clone(),

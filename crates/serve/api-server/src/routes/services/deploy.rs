@@ -464,14 +464,16 @@ impl<'a> Admission<'a> {
             self.check_access_is_kept(existing, spec)?;
         }
         self.copy.choose_ports(spec, current.as_deref())?;
-        let has_changed =
-            |other: &String| self.response.services.get(other).is_some_and(|it| *it != ServiceChange::Keep);
+        let follows_change =
+            wanted.depends_on.iter().any(|(other, on)| match self.response.services.get(other) {
+                None | Some(ServiceChange::Keep) => false,
+                Some(change) => on.restarts_after(*change == ServiceChange::Restart),
+            });
         let change = match current.filter(|current| is_up_to_date(&self.copy.state, &current.spec, spec)) {
             None => self.write(spec, existing, old)?,
-            Some(_)
-                if wanted.recreate.applies(
-                    wanted.depends_on.iter().any(|(other, on)| on.restart && has_changed(other)),
-                ) =>
+            Some(current)
+                if wanted.recreate.applies(follows_change)
+                    || application::needs_start(self.before, &current) =>
             {
                 ServiceChange::Restart
             }

@@ -1,0 +1,91 @@
+//! Compose mounts the files of secrets and configs, so a container that starts again sees their current contents.
+//! Gantry stores the contents in the cluster, so `start` and `restart` read the files again.
+
+use super::deployment::Deployments;
+use super::{project, resources};
+use crate::context::Context;
+use crate::error::Result;
+use gantry_compose::Project;
+use gantry_compose::application::{Application, application};
+use gantry_model::secret::DataSpec;
+use gantry_model::service::{ContainerSpec, FileTarget, ServiceSpec};
+use std::collections::BTreeMap;
+
+/// Stores the changed files that these services mount, and makes the specs refer to them. All other changes of the
+/// project wait for `up`. After an error, the specs are unchanged.
+pub async fn refresh(
+    project: &Project,
+    services: BTreeMap<&str, &mut ServiceSpec>,
+    deployments: &Deployments<'_>,
+    context: &Context,
+) -> Result<()> {
+    let containers = services
+        .into_iter()
+        .filter_map(|(key, spec)| Some((key, spec.task_template.container_spec.as_mut()?)));
+    let containers: Vec<_> =
+        containers.filter(|(_, it)| !it.secrets.is_empty() || !it.configs.is_empty()).collect();
+    if containers.is_empty() {
+        return Ok(());
+    }
+    let is_salted = project.services.values().any(|service| service.use_api_socket)
+        || project.secrets.values().any(|secret| !secret.external);
+    // Inline contents and variables are fixed when a container is created, also in Compose.
+    let mut project = project.clone();
+    project.secrets.values_mut().for_each(|secret| secret.external |= secret.file.is_empty());
+    project.configs.values_mut().for_each(|config| config.external |= config.file.is_empty());
+    let mut facts = project::facts(&project, context).await?;
+    // The same rule as in `up`, so that unchanged contents get the same names.
+    if is_salted {
+        facts.key = deployments.secret_key().await?.0;
+    }
+    let (wanted, mut changed) = (application(&project, &facts)?, Application::default());
+    let mut refreshed = Vec::new();
+    for (key, container) in containers {
+        if let Some(new) =
+            wanted.services.get(key).and_then(|spec| spec.task_template.container_spec.as_ref())
+        {
+            refreshed.push((with_contents(container.clone(), new, &wanted, &mut changed), container));
+        }
+    }
+    resources::make(&changed, context).await?;
+    refreshed.into_iter().for_each(|(new, container)| *container = new);
+    Ok(())
+}
+
+/// Returns `old` with the secrets and configs that `new` has at the same paths, and adds those to `changed`.
+fn with_contents(
+    mut old: ContainerSpec,
+    new: &ContainerSpec,
+    wanted: &Application,
+    changed: &mut Application,
+) -> ContainerSpec {
+    for secret in &mut old.secrets {
+        let mounts = new.secrets.iter().map(|it| (it.file.as_ref(), it.secret_name.as_str()));
+        if let Some(data) = successor((secret.file.as_ref(), &secret.secret_name), mounts, &wanted.secrets) {
+            (secret.secret_id, secret.secret_name) = (Default::default(), data.name.clone());
+            changed.secrets.push(data.clone());
+        }
+    }
+    for config in &mut old.configs {
+        let mounts = new.configs.iter().map(|it| (it.file.as_ref(), it.config_name.as_str()));
+        if let Some(data) = successor((config.file.as_ref(), &config.config_name), mounts, &wanted.configs) {
+            (config.config_id, config.config_name) = (Default::default(), data.name.clone());
+            changed.configs.push(data.clone());
+        }
+    }
+    old
+}
+
+/// Returns the new content of a mount. Its name differs only in the hash at the end.
+fn successor<'a>(
+    (file, name): (Option<&FileTarget>, &str),
+    mut mounts: impl Iterator<Item = (Option<&'a FileTarget>, &'a str)>,
+    contents: &'a [DataSpec],
+) -> Option<&'a DataSpec> {
+    let (path, (stem, _)) = (&file?.name, name.rsplit_once('-')?);
+    let (_, new) = mounts.find(|(other, _)| other.is_some_and(|other| other.name == *path))?;
+    contents
+        .iter()
+        .find(|data| data.name == new)
+        .filter(|_| new != name && new.rsplit_once('-').is_some_and(|(other, _)| other == stem))
+}
