@@ -105,11 +105,13 @@ impl Context {
             Some(fd) => PathBuf::from(format!("/proc/self/fd/{}", fd.as_raw_fd())),
             None => config.monitor.clone(),
         };
+        let events =
+            EventLog::open(&config.data_dir).map_err(io("open the event log in", &config.data_dir))?;
         let context = Self {
             config,
             images,
             records,
-            events: EventLog::default(),
+            events,
             starts: StartLimiter::default(),
             claims: Claims::default(),
             closing: CancellationToken::new(),

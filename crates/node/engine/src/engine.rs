@@ -107,7 +107,11 @@ impl Engine {
         self.context.closing.cancel();
         self.processes.forwarders.close().await;
         let context = Arc::clone(&self.context);
-        let _ = gantry_task::spawn_blocking(move || context.records.close()).await;
+        let _ = gantry_task::spawn_blocking(move || {
+            context.events.close();
+            context.records.close()
+        })
+        .await;
     }
 
     /// The configuration.

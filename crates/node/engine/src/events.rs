@@ -1,13 +1,17 @@
-//! Events: what happened to which object. The engine keeps the last thousand, and sends them to subscribers.
+//! Events: what happened to which object. The engine keeps the last thousand, also across restarts, and sends them to
+//! subscribers.
 
 mod history;
+mod journal;
 
 use crate::request::Filters;
 use history::History;
 use jiff::Timestamp;
+use journal::Journal;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::broadcast;
 
@@ -110,22 +114,44 @@ pub const FILTER_KEYS: [&str; 14] = [
 pub struct EventLog {
     kept: Mutex<History>,
     live: broadcast::Sender<Arc<Event>>,
+    /// `None` if events are kept only in memory.
+    journal: Mutex<Option<Journal>>,
 }
 
 impl Default for EventLog {
     fn default() -> Self {
         let (live, _) = broadcast::channel(history::MAX_EVENTS);
-        Self { kept: Mutex::default(), live }
+        Self { kept: Mutex::default(), live, journal: Mutex::default() }
     }
 }
 
 impl EventLog {
+    /// Reads the events that are stored in `dir`, and stores new ones there.
+    pub(crate) fn open(dir: &Path) -> std::io::Result<Self> {
+        let mut kept = History::default();
+        journal::read(dir).iter().for_each(|event| kept.push(event));
+        let journal = Mutex::new(Some(Journal::start(dir)?));
+        Ok(Self { kept: Mutex::new(kept), journal, ..Self::default() })
+    }
+
+    /// Waits until the published events are written, and stores no further ones. Blocks.
+    pub(crate) fn close(&self) {
+        let journal = self.journal.lock().take();
+        if let Some(journal) = journal {
+            journal.close();
+        }
+    }
+
     /// Publishes an event.
     pub fn publish(&self, event: Event) {
         // The lock is held while sending, so that a new subscriber sees each event once.
         let mut kept = self.kept.lock();
         kept.push(&event);
-        let _ = self.live.send(Arc::new(event));
+        let event = Arc::new(event);
+        if let Some(journal) = &*self.journal.lock() {
+            journal.append(Arc::clone(&event));
+        }
+        let _ = self.live.send(event);
     }
 
     /// The kept events since a time, and a receiver for those that follow.
@@ -222,6 +248,15 @@ mod tests {
         log.publish(Event::local("container", "start", "1"));
         let actions: Vec<_> = stream.take(2).map(|e| e.action).collect().await;
         assert_eq!(actions, ["create", "start"]);
+    }
+
+    #[test]
+    fn events_survive_a_restart() {
+        let (dir, event) = (tempfile::tempdir().unwrap(), Event::local("container", "die", "1"));
+        let log = EventLog::open(dir.path()).unwrap();
+        log.publish(event.clone());
+        log.close();
+        assert_eq!(EventLog::open(dir.path()).unwrap().snapshot(Some(Timestamp::UNIX_EPOCH)).0, [event]);
     }
 
     #[tokio::test]
