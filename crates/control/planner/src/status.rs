@@ -7,6 +7,11 @@ use gantry_model::node::NodeState;
 use gantry_model::service::{Service, ServiceMode, ServiceStatus};
 use gantry_model::task::{Task, TaskState};
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A task that has run for this long was healthy, so its failure is not part of an earlier crash loop.
+const HEALTHY_RUN: Duration = Duration::from_secs(10 * 60);
 
 /// Whether a node answers, as far as the managers know. Tasks on nodes that do not answer get no requests.
 pub(crate) fn answers(state: &State, node: &NodeId) -> bool {
@@ -75,9 +80,75 @@ pub fn finished_tasks<'s>(state: &'s State, service: &Service) -> Vec<&'s Task> 
     tasks
 }
 
+/// Returns the task that began the current streak of failures in the slot of `task`.
+pub fn first_failure<'s>(state: &'s State, service: &Service, task: &Task) -> Option<&'s Task> {
+    let is_by_node = service.spec.mode.is_by_node();
+    let in_slot =
+        |other: &&Arc<Task>| other.slot == task.slot && (!is_by_node || other.node_id == task.node_id);
+    let mut slot: Vec<&Arc<Task>> = state.tasks_of_service(&service.id).filter(in_slot).collect();
+    slot.sort_by_key(|task| task.created_at);
+    streak_start(slot.into_iter())
+}
+
+/// The same for the tasks of a slot, the oldest first. A streak does not reach back beyond a success, a long run or an
+/// update.
+pub(crate) fn streak_start<'s>(slot: impl DoubleEndedIterator<Item = &'s Arc<Task>>) -> Option<&'s Task> {
+    let (mut first, mut version): (Option<&'s Task>, Option<u64>) = (None, None);
+    for task in slot.rev() {
+        if *version.get_or_insert(task.spec_version) != task.spec_version
+            || task.status.state == TaskState::Complete
+        {
+            break;
+        }
+        if matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
+            first = Some(&**task);
+        }
+        if task.running_at.zip(task.ended_at).is_some_and(|(began, ended)| ended >= began.after(HEALTHY_RUN))
+        {
+            break;
+        }
+    }
+    first
+}
+
 /// Whether a task matches its service's present specification. An update that does not change the template
 /// keeps the tasks, which then have an older version number. Without the comparison, clients that wait for an
 /// update by this filter would wait for ever.
 pub fn is_up_to_date(service: &Service, task: &Task) -> bool {
     service.spec_version == task.spec_version || *task.spec == *template_of(service)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gantry_model::task::TaskStatus;
+    use gantry_model::time::Time;
+    use jiff::Timestamp;
+
+    /// Takes the state, the minutes of running and the spec version of each task, and returns a position.
+    fn start(tasks: &[(TaskState, u64, u64)]) -> Option<u64> {
+        let began = Time::from(Timestamp::UNIX_EPOCH);
+        let task = |(slot, &(state, minutes, spec_version)): (u64, &(TaskState, u64, u64))| {
+            Arc::new(Task {
+                slot,
+                spec_version,
+                running_at: Some(began),
+                ended_at: state.is_terminal().then(|| began.after(Duration::from_secs(minutes * 60))),
+                status: TaskStatus { state, ..TaskStatus::default() },
+                ..Task::default()
+            })
+        };
+        let tasks: Vec<Arc<Task>> = (0..).zip(tasks).map(task).collect();
+        streak_start(tasks.iter()).map(|task| task.slot)
+    }
+
+    #[test]
+    fn a_streak_of_failures_begins_after_a_success_a_long_run_or_an_update() {
+        use TaskState::{Complete, Failed, Running, Shutdown};
+        assert_eq!(start(&[(Failed, 0, 1), (Shutdown, 0, 1), (Failed, 0, 1), (Running, 0, 1)]), Some(0));
+        assert_eq!(start(&[(Failed, 0, 1), (Complete, 0, 1), (Failed, 0, 1)]), Some(2));
+        assert_eq!(start(&[(Failed, 0, 1), (Failed, 60, 1), (Failed, 0, 1)]), Some(1));
+        assert_eq!(start(&[(Failed, 0, 1), (Failed, 0, 2), (Failed, 0, 2)]), Some(1));
+        assert_eq!(start(&[(Failed, 0, 1), (Running, 0, 2)]), None);
+    }
 }

@@ -5,6 +5,7 @@ use super::slot::{by_node, by_number, slots_of};
 use crate::draft::Draft;
 use crate::index::is_placed;
 use crate::object::ObjectRef;
+use crate::status::streak_start;
 use gantry_model::id::ServiceId;
 use gantry_model::service::Service;
 use gantry_model::task::{Task, TaskState};
@@ -37,6 +38,7 @@ pub fn mark_orphans(draft: &mut Draft<'_>) {
 }
 
 /// Deletes ended tasks that are to be removed, and the oldest ended tasks of slots with too long a history.
+/// The first failure of a crash loop stays beyond the limit, because its log often is the only one with the cause.
 pub fn reap_history(draft: &mut Draft<'_>, service: &Service) {
     remove_ended(draft, &service.id);
     let limit = draft
@@ -58,9 +60,13 @@ pub fn reap_history(draft: &mut Draft<'_>, service: &Service) {
         slots_of(draft, &service.id, if service.spec.mode.is_by_node() { by_node } else { by_number });
     for slot in slots.values().filter(|slot| slot.tasks().len() > limit) {
         let mut surplus = slot.tasks().len() - limit;
+        // A limit of one asks for no history at all.
+        let first_failure = streak_start(slot.tasks().iter()).filter(|_| limit > 1);
         for task in slot.earlier() {
             if surplus > 0 && is_history(task) {
-                draft.delete(ObjectRef::Task(task.id.clone()));
+                if first_failure.is_none_or(|first| first.id != task.id) {
+                    draft.delete(ObjectRef::Task(task.id.clone()));
+                }
                 surplus -= 1;
             }
         }

@@ -214,7 +214,7 @@ fn networks_beside_the_template_stay_there_and_unknown_preferences_are_told() {
 }
 
 #[test]
-fn a_slot_keeps_five_tasks_of_history() {
+fn a_slot_keeps_five_tasks_of_history_and_its_first_failure() {
     let mut world = World::new(1);
     world.broken.insert("bad:1".into());
     let mut spec = replicated("web", 1);
@@ -222,8 +222,13 @@ fn a_slot_keeps_five_tasks_of_history() {
     spec.task_template.restart_policy =
         Some(TaskRestartPolicy { delay: Some(0), ..TaskRestartPolicy::default() });
     let web = world.create(spec);
+    let oldest = |world: &World| {
+        world.state.tasks_of_service(&web).min_by_key(|task| task.created_at).map(|task| task.id.clone())
+    };
+    world.until("it has a task", |world| oldest(world).is_some());
+    let first = oldest(&world);
     world.steps(60);
-    assert_eq!(world.state.tasks_of_service(&web).count(), 5);
+    assert_eq!((world.state.tasks_of_service(&web).count(), oldest(&world)), (6, first));
 }
 
 #[test]
