@@ -28,6 +28,7 @@ use gantry_telemetry::span::{self, SpanContext, step};
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
+use rustix::time::{ClockId, clock_gettime};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -418,7 +419,7 @@ impl Controller {
                 }
                 // The managers did not want that, so it is no success, whatever the exit code says.
                 _ if self.engine.containers.was_stopped(id.as_str()) => Err(Failure::Stopped.into()),
-                _ => match self.view().as_ref().and_then(out_of_memory) {
+                _ => match self.view().as_ref().and_then(external_cause) {
                     Some(failure) => Err(failure.into()),
                     None => Ok(TaskExit { code: i64::from(exit.code) }),
                 },
@@ -708,15 +709,22 @@ fn unhealthy(view: &ContainerView) -> Failure {
 fn ended(view: &ContainerView) -> TaskError {
     match (view.state.error.as_str(), view.state.exit_code) {
         ("", 0) => Failure::NeverReady.into(),
-        ("", code) => out_of_memory(view).unwrap_or(Failure::Exit(code)).into(),
+        ("", code) => external_cause(view).unwrap_or(Failure::Exit(code)).into(),
         (error, _) => Failure::Recorded(error.to_owned()).into(),
     }
 }
 
-/// Returns the failure of a container that the OOM killer has ended.
-fn out_of_memory(view: &ContainerView) -> Option<Failure> {
-    let reason = view.state.oom_reason(view.spec.resources.memory)?;
-    Some(Failure::OutOfMemory { code: view.state.exit_code, reason })
+/// Returns the failure of a container that the OOM killer or a reboot has ended.
+fn external_cause(view: &ContainerView) -> Option<Failure> {
+    let (state, code) = (&view.state, view.state.exit_code);
+    if let Some(reason) = state.oom_reason(view.spec.resources.memory) {
+        return Some(Failure::OutOfMemory { code, reason });
+    }
+    // After a power failure, nobody has seen the end. An orderly shutdown stops the container while no daemon runs.
+    let booted_at = Timestamp::now().as_second() - clock_gettime(ClockId::Boottime).tv_sec;
+    let was_shut_down = state.finished_at.is_some_and(|time| time.as_second() < booted_at);
+    (code != 0 && state.error.is_empty() && (state.is_lost || was_shut_down))
+        .then_some(Failure::Rebooted(code))
 }
 
 #[async_trait]
