@@ -177,7 +177,9 @@ impl ProxyRequest {
         let counts = &share.service.counts;
         let asked = self.ask_tasks(Request::from_parts(head, body), share, seat.as_deref()).await;
         let (mut response, new_seat, lease) = asked.map_err(|failure| {
-            counts.answers[4].fetch_add(1, Ordering::Relaxed);
+            // A body that is too large is the client's error, and is answered with 413.
+            let is_client_error = matches!(&failure, Failure::Broken(error) if is_too_large(&**error));
+            counts.answers[if is_client_error { 3 } else { 4 }].fetch_add(1, Ordering::Relaxed);
             match failure {
                 Failure::NoTask(port) => {
                     let name = &share.service.name;
