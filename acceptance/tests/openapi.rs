@@ -90,6 +90,8 @@ fn create_objects(nodes: &Nodes) {
     ] {
         gantry.ok(line);
     }
+    let silence = json!({"Spec": {"Matcher": "NodeDown", "EndsAt": "2099-01-01T00:00:00Z"}});
+    gantry.call("PUT", "gantry/resources/silence/sample", &silence).expect("create a silence");
     wait::until("the run has an attempt", WAIT_TIMEOUT, || {
         let run = gantry.get("gantry/jobs/sample/runs/1")?;
         wait::that(run["Shards"][0]["Attempts"][0].is_object(), run.to_string())

@@ -16,6 +16,7 @@ use crate::{edit, usage, validate, volume};
 use gantry_resources::application::Application;
 use gantry_resources::certificate::Certificate;
 use gantry_resources::release::Release;
+use gantry_resources::silence::Silence;
 use gantry_resources::volume::Volume;
 use gantry_resources::{FieldError, KindSchema, Metadata, RawResource, Resource, ResourceKey};
 use jiff::Timestamp;
@@ -31,6 +32,7 @@ pub static KINDS: &[Kind] = &[
     Kind::new::<Class>(),
     Kind::new::<Quota>(),
     Kind::new::<Release>(),
+    Kind::new::<Silence>(),
     Kind::new::<Volume>(),
 ];
 
@@ -104,6 +106,18 @@ impl Admission for Volume {
         let names = [Self::name_of(name).to_owned()].into();
         let users = usage::volumes(state, &record.spec.node_id, &names, usage::Scope::Current).into_values();
         users.map(|user| user.rsplit(' ').next().unwrap_or_default().to_owned()).collect()
+    }
+}
+
+impl Admission for Silence {
+    fn admit(_: &State, new: Typed<'_, Self>, _: Option<&Self>, now: Timestamp) -> Result<Vec<Change>> {
+        if new.spec.is_expired(now) {
+            let (name, end) = (&new.metadata.name, new.spec.ends_at);
+            return error::spec(format!(
+                "invalid silence {name}: EndsAt: {end} has passed; the cluster's time is {now:.0}"
+            ));
+        }
+        Ok(Vec::new())
     }
 }
 
@@ -328,8 +342,8 @@ fn removal(resource: &RawResource, now: Timestamp) -> Option<Change> {
     Some(Change::replace(marked.into()))
 }
 
-/// Returns the changes that remove resources whose owner is gone or whose finalizers are done, or else those that
-/// convert resources from the previous release's format.
+/// Returns the changes that remove expired silences and resources whose owner is gone or whose finalizers are done, or
+/// else those that convert resources from the previous release's format.
 pub fn collect_garbage(state: &State, now: Timestamp) -> Vec<Change> {
     let resources = state.resources();
     let is_garbage = |metadata: &Metadata| {
@@ -338,7 +352,8 @@ pub fn collect_garbage(state: &State, now: Timestamp) -> Vec<Change> {
     };
     let garbage =
         resources.iter().map(|stored| &stored.raw).filter(|resource| is_garbage(&resource.metadata));
-    let changes: Vec<Change> = garbage.filter_map(|resource| removal(resource, now)).collect();
+    let expired = resources.all::<Silence>().filter(|it| it.spec.is_expired(now)).map(|it| it.raw);
+    let changes: Vec<Change> = garbage.chain(expired).filter_map(|resource| removal(resource, now)).collect();
     if changes.is_empty() { upgrade::convert(state) } else { changes }
 }
 

@@ -68,6 +68,7 @@ pub mod radix;
 pub mod resource;
 pub mod schedule;
 mod scheduler;
+pub mod silence;
 pub mod state;
 pub mod status;
 pub mod subnet;

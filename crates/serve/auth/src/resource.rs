@@ -14,6 +14,7 @@ use gantry_model::{job, team};
 use gantry_planner::{State, find, kinds};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
 use gantry_resources::application::LABEL_STACK;
+use gantry_resources::silence::Silence;
 use gantry_resources::{Metadata, RawResource, from_value};
 use http::request::Parts;
 
@@ -104,6 +105,10 @@ pub fn kind_of_data(kind: Kind, spec: &DataSpec) -> Kind {
 /// Whether one of Gantry's own resources is in a principal's lists.
 pub fn sees_resource(principal: &Principal, kind: &kinds::Kind, metadata: &Metadata) -> bool {
     match kind.rbac {
+        // Like alerts, silences name the services of all teams.
+        _ if kind.name == <Silence as gantry_resources::Resource>::KIND => {
+            principal.may(&Operation::on_all(Verb::Read, Kind::System))
+        }
         Kind::Setting => principal.permissions.reach(Verb::Read, Kind::Setting),
         Kind::Service => {
             principal.may(&application_resource(principal, Verb::Read, metadata).operation(Verb::Read))

@@ -84,7 +84,7 @@ string_enum! {
     Image = "image", "the images of a node, and builds";
     Repository = "repository", "the repositories of Gantry's own registry";
     Node = "node", "the nodes of the cluster";
-    Setting = "setting", "classes, quotas, maintenance windows, certificates of the front door";
+    Setting = "setting", "classes, quotas, maintenance windows, silences, certificates of the front door";
     System = "system", "what shows all teams at once: metrics, history, alerts, disk use, the collector";
     Fault = "fault", "faults on purpose";
     Plugin = "plugin", "plug-ins";

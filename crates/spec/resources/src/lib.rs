@@ -11,6 +11,7 @@ pub mod constraint;
 mod raw;
 pub mod release;
 mod resource;
+pub mod silence;
 pub mod volume;
 
 pub use raw::{KindInfo, Metadata, RawResource, ResourceKey, WatchEvent};

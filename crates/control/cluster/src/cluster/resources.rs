@@ -1,12 +1,15 @@
-//! Writes of resources and of the feature version. Reads go through [`Cluster::state`].
+//! Writes of resources and of the feature version. Managers read resources through [`Cluster::state`].
 
 use super::Cluster;
 use crate::error::{Error, ErrorKind, Result};
+use crate::proto::Empty;
+use crate::proto::dispatcher_client::DispatcherClient;
 use crate::request::{Reply, Request};
 use gantry_model::id::ResourceId;
 use gantry_planner::State;
 use gantry_planner::application::Submission;
 use gantry_planner::kinds::{self, PutMode};
+use gantry_resources::silence::Silences;
 use gantry_resources::{RawResource, Resource, ResourceKey};
 use std::sync::Arc;
 
@@ -24,6 +27,28 @@ impl Cluster {
     /// Removes a resource, or marks it for removal if it has finalizers. See [`kinds::remove`] for the errors.
     pub async fn remove_resource(&self, key: ResourceKey) -> Result<()> {
         self.write_resource(Request::RemoveResource(key)).await.map(drop)
+    }
+
+    /// Returns the silences of alerts. A worker asks the leader, and the caller must limit the time for that.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is in a cluster and cannot read its state.
+    pub async fn silences(&self) -> Result<Silences> {
+        if let Some(state) = self.known_state() {
+            return Ok(gantry_planner::silence::all(&state));
+        }
+        if self.is_inactive() {
+            return Ok(Silences::new());
+        }
+        let node = self.inside()?;
+        let reply = node
+            .agent()
+            .calls()
+            .call(|channel| async move { DispatcherClient::new(channel).list_silences(Empty {}).await })
+            .await?;
+        crate::json::from_slice(&reply.get_ref().data)
+            .map_err(|error| Error::from_cause("read the leader's silences", &error))
     }
 
     /// Starts a deployment that was admitted. See [`gantry_planner::application::submit`] for the errors.

@@ -1,9 +1,9 @@
-//! Removes resources whose owner is gone or whose finalizers are done.
+//! Removes expired silences, and resources whose owner is gone or whose finalizers are done.
 
 use crate::controller::{Controller, Step, Term};
 use crate::error::Result;
 use gantry_planner::resource::Resources;
-use gantry_planner::{State, kinds};
+use gantry_planner::{State, kinds, silence};
 use jiff::Timestamp;
 use std::convert::Infallible;
 
@@ -24,10 +24,11 @@ impl Controller for ResourceCollector {
 
     fn plan(&mut self, state: &State, (): (), now: Timestamp) -> Step<Infallible> {
         let (resources, version) = (state.resources(), state.feature_version());
-        let is_clean =
-            self.clean.as_ref().is_some_and(|clean| clean.0.is_same(resources) && clean.1 == version);
+        let wake_at = silence::next_expiry(state);
+        let is_clean = wake_at.is_none_or(|expiry| now < expiry)
+            && self.clean.as_ref().is_some_and(|clean| clean.0.is_same(resources) && clean.1 == version);
         let changes = if is_clean { Vec::new() } else { kinds::collect_garbage(state, now) };
         self.clean = changes.is_empty().then(|| (resources.clone(), version));
-        Step { changes, effects: Vec::new(), wake_at: None }
+        Step { changes, effects: Vec::new(), wake_at }
     }
 }

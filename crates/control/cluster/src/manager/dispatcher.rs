@@ -500,6 +500,12 @@ impl Dispatcher for DispatcherService {
         Ok(Response::new(Payload { data: status::json(&users.map_err(status)?, "the answer")? }))
     }
 
+    async fn list_silences(&self, request: Request<Empty>) -> Result<Response<Payload>, Status> {
+        self.admit(&request)?;
+        let silences = gantry_planner::silence::all(&self.manager.store.read());
+        Ok(Response::new(Payload { data: status::json(&silences, "the answer")? }))
+    }
+
     async fn leave(&self, request: Request<Empty>) -> Result<Response<Empty>, Status> {
         let subject = self.admit(&request)?;
         self.manager.sessions.dismiss(&subject.node_id);

@@ -118,6 +118,21 @@ fn a_stored_value_that_does_not_parse_is_reported_and_kept() {
 }
 
 #[test]
+fn a_silence_is_removed_when_it_expires() {
+    let mut world = World::new(1);
+    let end = world.now + jiff::SignedDuration::from_hours(1);
+    let mut silence = RawResource::new("silence", "s1", &json!({"Matcher": "NodeDown", "EndsAt": end}));
+    silence.metadata.id = world.ids.resource();
+    assert!(kinds::put(&world.state, &silence, PutMode::Create, end).is_err(), "it has ended by then");
+    world.write(kinds::put(&world.state, &silence, PutMode::Create, world.now).unwrap());
+    world.collect_garbage();
+    assert_eq!(gantry_planner::silence::next_expiry(&world.state), Some(end));
+    world.now = end;
+    world.collect_garbage();
+    assert_eq!(world.resource("silence", "s1"), None);
+}
+
+#[test]
 fn a_resource_goes_with_its_owner_once_its_finalizers_are_done() {
     let mut world = World::new(1);
     world.put("quota", "a", "cpu=1").unwrap();

@@ -15,6 +15,7 @@ use gantry_planner::State;
 use gantry_planner::kinds::{self, KINDS, Kind, PutMode};
 use gantry_rbac::Verb;
 use gantry_resources::release::Release;
+use gantry_resources::silence::Silence;
 use gantry_resources::{KindInfo, RawResource, Resource as _, ResourceKey, WatchEvent};
 use http::StatusCode;
 use std::sync::Arc;
@@ -146,6 +147,11 @@ async fn put(
         None => (Verb::Create, PutMode::Create, StatusCode::CREATED),
     };
     require_for_resource(&principal, verb, kind, &resource.metadata)?;
+    if kind.name == Silence::KIND
+        && let Some(spec) = resource.spec.as_object_mut()
+    {
+        spec.insert("CreatedBy".to_owned(), principal.name().into());
+    }
     daemon.cluster.put_resource(resource, mode).await.map_err(|error| match error.kind {
         ErrorKind::OutOfSequence => {
             ApiError::conflict(format!("write {key}: it has changed since Metadata.Version: read it again"))

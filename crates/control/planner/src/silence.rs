@@ -1,0 +1,15 @@
+//! The stored silences of alerts.
+
+use crate::state::State;
+use gantry_resources::silence::{Silence, Silences};
+use jiff::Timestamp;
+
+/// Returns all silences, including expired ones that have not been removed yet.
+pub fn all(state: &State) -> Silences {
+    state.resources().all::<Silence>().map(|it| (it.metadata.name.clone(), it.spec.clone())).collect()
+}
+
+/// Returns the earliest end of a silence, from which on [`crate::kinds::collect_garbage`] removes it.
+pub fn next_expiry(state: &State) -> Option<Timestamp> {
+    state.resources().all::<Silence>().map(|it| it.spec.ends_at.timestamp()).min()
+}
