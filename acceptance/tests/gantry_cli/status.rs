@@ -1,4 +1,4 @@
-//! `gantry status` and `gantry alert ls`.
+//! `gantry status` and `gantry alert`.
 
 use acceptance::cluster::image;
 use acceptance::nodes::Nodes;
@@ -10,6 +10,7 @@ use std::time::Duration;
 pub const CASES: &[Case<Nodes>] = &[
     full("status names a service that runs out of memory, and is clean afterwards", out_of_memory),
     full("a manager lists the alerts of other nodes", other_nodes),
+    full("a silence mutes the alert of a worker until it is removed or expires", silences),
     full("status never succeeds on a manager without a leader", no_leader),
 ];
 
@@ -58,6 +59,34 @@ fn other_nodes(nodes: &Nodes) {
     });
     assert!(nodes.cli(1).ok("alert ls -q").lines().any(|line| line == "ContainerUnhealthy/sick"));
     nodes.docker(2).ok("rm -f sick");
+}
+
+fn silences(nodes: &Nodes) {
+    let gantry = nodes.cli(1);
+    gantry.ok(&format!("node demote {}", nodes.hostname(3)));
+    let flags = "--name broken --restart always";
+    nodes.docker(3).ok(&format!("run -d {flags} {} sh -c false", image(nodes)));
+    let await_state = |node: usize, state: &str| {
+        wait::until(&format!("the alert is {state} on node {node}"), WAIT_TIMEOUT, || {
+            let listed = nodes.gantry(node, &["alert", "ls", "--format", "{{.ID}} {{.State}}"]).out;
+            wait::that(listed.contains(&format!("ContainerFails/broken {state}")), listed)
+        });
+    };
+    await_state(1, "firing");
+    let id = gantry.ok("alert silence ContainerFails/broken --comment known");
+    let listed = gantry.ok("alert silence ls --format {{.ID}}:{{.Matcher}}:{{.CreatedBy}}:{{.Comment}}");
+    assert_eq!(listed, format!("{id}:ContainerFails/broken:root:known"));
+    await_healthy(nodes, " 1 silenced. ");
+    await_state(3, "silenced");
+    gantry.ok(&format!("alert silence rm {id}"));
+    await_state(1, "firing");
+    gantry.ok("alert silence ContainerFails --duration 5s");
+    wait::until("the expired silence is removed", WAIT_TIMEOUT, || {
+        let listed = gantry.ok("alert silence ls -q");
+        wait::that(listed.is_empty(), listed)
+    });
+    await_state(3, "firing");
+    nodes.docker(3).ok("rm -f broken");
 }
 
 fn no_leader(nodes: &Nodes) {

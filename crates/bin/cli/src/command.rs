@@ -98,7 +98,7 @@ pub enum Command {
     Dashboard(dashboard::Arguments),
     /// A cluster of real nodes on this machine, to try things out
     Playground(playground::Arguments),
-    /// List alerts
+    /// List and silence alerts
     #[command(subcommand)]
     Alert(alert::Alert),
     /// Manage containers

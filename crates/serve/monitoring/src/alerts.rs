@@ -15,6 +15,7 @@ mod webhook;
 
 use crate::Monitor;
 use gantry_endpoints::monitoring::{self as api, Severity};
+use gantry_resources::silence::Silences;
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 use rules::{ActiveRules, Rules};
@@ -26,6 +27,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Time between two looks.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a worker waits for the leader's silences before it goes on with those that it knows.
+const SILENCES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Something that needs attention.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +49,8 @@ pub struct Alert {
     is_of_cluster: bool,
     /// For how long it must be so before anybody is told.
     pending_for: Duration,
+    /// Whether its beginning was announced, so that its end must be.
+    is_notified: bool,
 }
 
 impl From<Alert> for api::Alert {
@@ -59,6 +64,7 @@ impl From<Alert> for api::Alert {
             since,
             is_of_cluster,
             node: String::new(),
+            silenced_by: Vec::new(),
         }
     }
 }
@@ -74,6 +80,7 @@ impl Alert {
             since: Timestamp::UNIX_EPOCH,
             is_of_cluster: false,
             pending_for: Duration::ZERO,
+            is_notified: false,
         }
     }
 
@@ -104,6 +111,7 @@ pub struct Alerts {
     all: Mutex<BTreeMap<(Cow<'static, str>, String), Alert>>,
     /// `None` before the first evaluation.
     baseline: Mutex<Option<Baseline>>,
+    silences: Mutex<Silences>,
     invalid_routes: Mutex<routes::InvalidRoutes>,
     crash_loops: Mutex<crash_loops::CrashLoops>,
 }
@@ -133,8 +141,27 @@ impl Alerts {
         let now = Timestamp::now();
         let mut due: Vec<api::Alert> =
             self.lock().values().filter(|alert| alert.is_due(now)).cloned().map(Into::into).collect();
-        due.sort_by_key(|alert| (alert.severity, alert.since));
+        self.mark_and_sort(&mut due, now);
         due
+    }
+
+    pub(crate) fn set_silences(&self, silences: Silences) {
+        *self.silences.lock() = silences;
+    }
+
+    /// Returns the names of the silences that mute an alert.
+    fn silenced_by(&self, rule: &str, about: &str, now: Timestamp) -> Vec<String> {
+        let silences = self.silences.lock();
+        let matching = silences.iter().filter(|(_, it)| it.matches(rule, about) && !it.is_expired(now));
+        matching.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Marks the silenced alerts, and puts the most urgent ones first.
+    pub(crate) fn mark_and_sort(&self, alerts: &mut [api::Alert], now: Timestamp) {
+        for alert in &mut *alerts {
+            alert.silenced_by = self.silenced_by(&alert.rule, &alert.about, now);
+        }
+        alerts.sort_by_key(|alert| (alert.is_silenced(), alert.severity, alert.since));
     }
 
     /// The same; `None` before the first look.
@@ -162,7 +189,7 @@ impl Alerts {
     }
 
     /// Takes the result of a look.
-    fn update(&self, found: Vec<Alert>, now: Timestamp, before: Timestamp) -> AlertChanges {
+    fn update(&self, found: Vec<Alert>, now: Timestamp) -> AlertChanges {
         let mut known = self.lock();
         let mut news = AlertChanges::default();
         let mut next = BTreeMap::new();
@@ -174,29 +201,38 @@ impl Alerts {
             }
             let old = known.remove(&key);
             alert.since = old.as_ref().map_or(now, |old| old.since);
-            if alert.is_due(now) && old.is_none_or(|old| !old.is_due(before)) {
+            alert.is_notified = old.is_some_and(|old| old.is_notified);
+            if !alert.is_notified
+                && alert.is_due(now)
+                && self.silenced_by(&alert.rule, &alert.about, now).is_empty()
+            {
+                alert.is_notified = true;
                 news.begun.push(alert.clone());
             }
             next.insert(key, alert);
         }
         news.ended =
-            std::mem::replace(&mut *known, next).into_values().filter(|old| old.is_due(before)).collect();
+            std::mem::replace(&mut *known, next).into_values().filter(|old| old.is_notified).collect();
         news
     }
 }
 
 /// Looks again and again until the daemon stops.
 pub async fn watch(monitor: Arc<Monitor>, stop: CancellationToken) {
-    let mut before = Timestamp::now();
     let mut current = ActiveRules::default();
     while stop.run_until_cancelled(tokio::time::sleep(EVALUATION_INTERVAL)).await.is_some() {
         let now = Timestamp::now();
         let refused = current.refresh(monitor.settings.alert_rules.as_deref(), &monitor.name);
         let had_leader = monitor.cluster.has_leader();
-        let found = evaluate(&monitor, &current.rules).into_iter().chain(refused).collect();
-        let news = monitor.alerts.update(found, now, before);
+        let found: Vec<Alert> = evaluate(&monitor, &current.rules).into_iter().chain(refused).collect();
+        // Healthy workers cause no requests to the leader.
+        if !found.is_empty()
+            && let Ok(Ok(silences)) = tokio::time::timeout(SILENCES_TIMEOUT, monitor.cluster.silences()).await
+        {
+            monitor.alerts.set_silences(silences);
+        }
+        let news = monitor.alerts.update(found, now);
         monitor.alerts.mark_evaluated(had_leader && monitor.cluster.has_leader(), now);
-        before = now;
         for alert in &news.begun {
             tracing::warn!(rule = %alert.rule, about = alert.about, "{}", alert.summary);
         }
@@ -224,7 +260,7 @@ mod tests {
         let at = |second: i64| Timestamp::from_second(second).unwrap();
         let evaluate = |services: &[&str], has_leader, second| {
             let pending = |name: &&str| Alert::new("TasksMissing", Severity::Critical, *name).after(30);
-            alerts.update(services.iter().map(pending).collect(), at(second), at(second - 5));
+            alerts.update(services.iter().map(pending).collect(), at(second));
             alerts.mark_evaluated(has_leader, at(second));
         };
         assert!(alerts.known().is_none() && !alerts.is_settled(false, at(0)));
@@ -238,21 +274,38 @@ mod tests {
     }
 
     #[test]
+    fn a_silenced_alert_is_marked_and_announced_only_when_the_silence_expires() {
+        let alerts = Alerts::default();
+        let at = |second: i64| Timestamp::from_second(second).unwrap();
+        let silence = gantry_resources::silence::Silence {
+            matcher: "TaskFails/web".to_owned(),
+            ends_at: at(10).into(),
+            comment: String::new(),
+            created_by: String::new(),
+        };
+        alerts.set_silences([("s1".to_owned(), silence)].into());
+        let found = || Vec::from(["web", "db"].map(|name| Alert::new("TaskFails", Severity::Critical, name)));
+        let begun =
+            |second| Vec::from_iter(alerts.update(found(), at(second)).begun.into_iter().map(|it| it.about));
+        assert_eq!(begun(5), ["db"]);
+        let mut listed: Vec<api::Alert> = found().into_iter().map(Into::into).collect();
+        alerts.mark_and_sort(&mut listed, at(5));
+        assert_eq!((listed[0].is_silenced(), listed[1].silenced_by.concat()), (false, "s1".to_owned()));
+        assert_eq!(begun(10), ["web"]);
+    }
+
+    #[test]
     fn an_alert_is_told_once_and_only_if_it_lasts() {
         let alerts = Alerts::default();
         let at = |second: i64| Timestamp::from_second(second).unwrap();
         let short = || vec![Alert::new("Short", Severity::Warning, "web").after(10); 2];
-        assert_eq!(alerts.update(short(), at(100), at(95)), AlertChanges::default());
-        assert_eq!(alerts.update(short(), at(105), at(100)), AlertChanges::default());
-        let begun = alerts.update(short(), at(110), at(105)).begun;
+        assert_eq!(alerts.update(short(), at(100)), AlertChanges::default());
+        assert_eq!(alerts.update(short(), at(105)), AlertChanges::default());
+        let begun = alerts.update(short(), at(110)).begun;
         assert_eq!((begun.len(), begun[0].since), (1, at(100)));
-        assert_eq!(alerts.update(short(), at(115), at(110)), AlertChanges::default());
-        assert_eq!(alerts.update(Vec::new(), at(120), at(115)).ended.len(), 1);
-        assert_eq!(alerts.update(short(), at(125), at(120)), AlertChanges::default());
-        assert_eq!(
-            alerts.update(Vec::new(), at(130), at(125)),
-            AlertChanges::default(),
-            "nobody had heard of it"
-        );
+        assert_eq!(alerts.update(short(), at(115)), AlertChanges::default());
+        assert_eq!(alerts.update(Vec::new(), at(120)).ended.len(), 1);
+        assert_eq!(alerts.update(short(), at(125)), AlertChanges::default());
+        assert_eq!(alerts.update(Vec::new(), at(130)), AlertChanges::default(), "nobody had heard of it");
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::Monitor;
 use gantry_cluster::{LocalInfo, LocalNodeState};
-use gantry_endpoints::monitoring::{Alert, ClusterSummary, StatusReport};
+use gantry_endpoints::monitoring::{Alert, ClusterSummary, OverallStatus, StatusReport};
 use gantry_executor::faults::nodes::NodeRequest;
 use gantry_model::node::NodeState;
 use gantry_planner::State;
@@ -30,6 +30,10 @@ pub async fn report(monitor: &Monitor) -> StatusReport {
             "node {name} is still evaluating its alerts after a start or an election; try again shortly"
         ));
     }
+    if let Some(state) = &state {
+        // A new silence takes effect before the next evaluation.
+        monitor.alerts.set_silences(gantry_planner::silence::all(state));
+    }
     report.alerts = monitor.alerts.current();
     for alert in report.alerts.iter_mut().filter(|alert| !alert.is_of_cluster) {
         alert.node.clone_from(name);
@@ -49,10 +53,11 @@ pub async fn report(monitor: &Monitor) -> StatusReport {
             let local = alerts.into_iter().filter(|alert| !alert.is_of_cluster);
             report.alerts.extend(local.map(|alert| remote_alert(alert, node)));
         }
-        report.alerts.sort_by_key(|alert| (alert.severity, alert.since));
+        monitor.alerts.mark_and_sort(&mut report.alerts, Timestamp::now());
         report.unknown.extend(failures);
         report.cluster = Some(summary(&state));
     }
+    report.status = OverallStatus::new(&report.alerts, &report.unknown);
     report
 }
 

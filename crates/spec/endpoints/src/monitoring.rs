@@ -36,7 +36,9 @@ endpoints! {
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct StatusReport {
-    /// The active alerts: critical ones first, and then the oldest.
+    /// The conclusion from `Alerts` and `Unknown`.
+    pub status: OverallStatus,
+    /// The active alerts: critical ones first, and then the oldest. Silenced ones come last.
     pub alerts: Vec<Alert>,
     /// The reasons why alerts may be missing, such as a node that does not respond.
     pub unknown: Vec<String>,
@@ -44,6 +46,34 @@ pub struct StatusReport {
     pub cluster: Option<ClusterSummary>,
     /// Whether this node is a worker, and so reports only its own alerts.
     pub is_worker: bool,
+}
+
+/// Whether anything needs attention. Silenced alerts do not count.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum OverallStatus {
+    /// There are no alerts.
+    Ok,
+    /// There are only warnings.
+    Warning,
+    /// There is a critical alert.
+    Critical,
+    /// Alerts may be missing, and no critical one is known.
+    #[default]
+    Unknown,
+}
+
+impl OverallStatus {
+    /// Draws the conclusion from the alerts, and from the reasons why some may be missing.
+    pub fn new(alerts: &[Alert], unknown: &[String]) -> Self {
+        match alerts.iter().filter(|alert| !alert.is_silenced()).map(|alert| alert.severity).min() {
+            Some(Severity::Critical) => Self::Critical,
+            // A missing alert may be critical.
+            _ if !unknown.is_empty() => Self::Unknown,
+            Some(Severity::Warning) => Self::Warning,
+            None => Self::Ok,
+        }
+    }
 }
 
 /// Counts of nodes and services.
@@ -83,6 +113,16 @@ pub struct Alert {
     /// The name of the node that raised it. Only `/gantry/status` sets it, and only if the alert is not of the cluster.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub node: String,
+    /// The names of the silences that mute it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silenced_by: Vec<String>,
+}
+
+impl Alert {
+    /// Whether a silence mutes it.
+    pub fn is_silenced(&self) -> bool {
+        !self.silenced_by.is_empty()
+    }
 }
 
 /// How serious an alert is.

@@ -1,5 +1,7 @@
 //! `gantry alert …`
 
+mod silence;
+
 use crate::context::Context;
 use crate::error::Result;
 use crate::table::{List, ListOptions};
@@ -21,28 +23,36 @@ pub enum Alert {
         #[arg(short, long)]
         quiet: bool,
     },
+    /// Mute alerts for some time, or list and remove silences
+    Silence(silence::Arguments),
 }
 
 impl Alert {
     /// Runs the command.
     pub async fn run(self, context: &Context) -> Result<()> {
-        let Self::Ls { format, quiet } = self;
+        let (format, quiet) = match self {
+            Self::Ls { format, quiet } => (format, quiet),
+            Self::Silence(arguments) => return silence::run(arguments, context).await,
+        };
         let report = context.client.call(GetStatus {}).await?;
         let columns = [
             ("SEVERITY", "Severity"),
+            ("STATE", "State"),
             ("RULE", "Rule"),
             ("ABOUT", "About"),
             ("NODE", "Node"),
             ("SINCE", "_age"),
             ("SUMMARY", "Summary"),
         ];
-        let fields = [("ID", "ID"), ("SINCE", "Since"), ("ADVICE", "Advice")];
+        let fields = [("ID", "ID"), ("SINCE", "Since"), ("ADVICE", "Advice"), ("SILENCED BY", "SilencedBy")];
         let mut list = List::new(&columns, "ID").with_fields(&fields);
         for alert in report.alerts {
             list.push([
                 // The same as the fingerprint that webhooks receive.
                 ("ID", format!("{}/{}", alert.rule, alert.about)),
                 ("Severity", alert.severity.as_str().to_owned()),
+                ("State", if alert.is_silenced() { "silenced" } else { "firing" }.to_owned()),
+                ("SilencedBy", alert.silenced_by.join(",")),
                 ("Rule", alert.rule),
                 ("About", alert.about),
                 ("Node", alert.node),

@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::{table, units};
 use clap::Args;
-use gantry_endpoints::monitoring::{ClusterSummary, GetStatus, Severity, StatusReport};
+use gantry_endpoints::monitoring::{Alert, ClusterSummary, GetStatus, OverallStatus, Severity, StatusReport};
 use jiff::Timestamp;
 
 // The exit codes are those of Nagios plugins, which most monitoring systems understand.
@@ -15,11 +15,13 @@ pub const EXIT_UNKNOWN: u8 = 3;
 
 /// How many alerts fit on a screen.
 const MAX_SHOWN_ALERTS: usize = 10;
+/// How many more are listed by their IDs.
+const MAX_NAMED_ALERTS: usize = 20;
 
 /// Arguments.
 #[derive(Debug, Args)]
 #[command(after_help = "Exit codes:
-  0  No alerts
+  0  No alerts, or only silenced ones
   1  Only warnings
   2  At least one critical alert
   3  The status could not be determined")]
@@ -33,23 +35,26 @@ pub async fn run(_: Arguments, context: &Context) -> Result<()> {
 }
 
 fn exit_code(report: &StatusReport) -> u8 {
-    match report.alerts.iter().map(|alert| alert.severity).min() {
-        Some(Severity::Critical) => EXIT_CRITICAL,
-        // A missing alert may be critical.
-        _ if !report.unknown.is_empty() => EXIT_UNKNOWN,
-        Some(Severity::Warning) => EXIT_WARNING,
-        None => 0,
+    match report.status {
+        OverallStatus::Ok => 0,
+        OverallStatus::Warning => EXIT_WARNING,
+        OverallStatus::Critical => EXIT_CRITICAL,
+        OverallStatus::Unknown => EXIT_UNKNOWN,
     }
 }
 
 /// Returns the first line, which is all that some monitoring systems show.
-fn headline(report: &StatusReport) -> String {
-    let total = report.alerts.len();
-    let critical = report.alerts.iter().filter(|alert| alert.severity == Severity::Critical).count();
+fn headline(report: &StatusReport, firing: &[&Alert]) -> String {
+    let total = firing.len();
+    let critical = firing.iter().filter(|alert| alert.severity == Severity::Critical).count();
     let alerts = match total {
         0 if report.unknown.is_empty() => "No alerts.".to_owned(),
         0 => "Status unknown.".to_owned(),
         _ => format!("Alerts: {critical} critical, {} warning.", total - critical),
+    };
+    let alerts = match report.alerts.len() - total {
+        0 => alerts,
+        silenced => format!("{alerts} {silenced} silenced."),
     };
     match report.cluster {
         Some(ClusterSummary { nodes, ready_nodes, services, complete_services }) => {
@@ -65,9 +70,10 @@ fn headline(report: &StatusReport) -> String {
 }
 
 fn render(report: &StatusReport, now: Timestamp) -> String {
-    let mut lines = vec![headline(report)];
+    let firing: Vec<&Alert> = report.alerts.iter().filter(|alert| !alert.is_silenced()).collect();
+    let mut lines = vec![headline(report, &firing)];
     lines.extend(report.unknown.iter().map(|reason| format!("UNKNOWN: {reason}")));
-    for alert in report.alerts.iter().take(MAX_SHOWN_ALERTS) {
+    for alert in firing.iter().take(MAX_SHOWN_ALERTS) {
         let severity = alert.severity.as_str().to_uppercase();
         let names_node = alert.node.is_empty() || alert.about.ends_with(&alert.node);
         let node = if names_node { String::new() } else { format!(" on {}", alert.node) };
@@ -79,9 +85,16 @@ fn render(report: &StatusReport, now: Timestamp) -> String {
             format!("  {}", alert.advice),
         ]);
     }
-    let hidden = report.alerts.len().saturating_sub(MAX_SHOWN_ALERTS);
-    if hidden > 0 {
-        lines.extend([String::new(), format!("{hidden} more. To list all: `gantry alert ls`")]);
+    let hidden = firing.get(MAX_SHOWN_ALERTS..).unwrap_or_default();
+    if !hidden.is_empty() {
+        let mut ids: Vec<String> = hidden
+            .iter()
+            .take(MAX_NAMED_ALERTS)
+            .map(|alert| format!("{}/{}", alert.rule, alert.about))
+            .collect();
+        ids.extend((hidden.len() > MAX_NAMED_ALERTS).then(|| "…".to_owned()));
+        let more = format!("{} more ({}). To list all: `gantry alert ls`", hidden.len(), ids.join(", "));
+        lines.extend([String::new(), more]);
     }
     // Summaries can quote the output of containers, which must not control the terminal.
     lines.iter().map(|line| line.replace(char::is_control, " ") + "\n").collect()
@@ -90,7 +103,6 @@ fn render(report: &StatusReport, now: Timestamp) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gantry_endpoints::monitoring::Alert;
 
     fn report(severities: &[Severity], unknown: &[&str]) -> StatusReport {
         let alert = |severity: &Severity| Alert {
@@ -102,10 +114,14 @@ mod tests {
             since: Timestamp::UNIX_EPOCH,
             is_of_cluster: false,
             node: "node2".into(),
+            silenced_by: Vec::new(),
         };
+        let alerts: Vec<Alert> = severities.iter().map(alert).collect();
+        let unknown: Vec<String> = unknown.iter().map(ToString::to_string).collect();
         StatusReport {
-            alerts: severities.iter().map(alert).collect(),
-            unknown: unknown.iter().map(ToString::to_string).collect(),
+            status: OverallStatus::new(&alerts, &unknown),
+            alerts,
+            unknown,
             cluster: Some(ClusterSummary { nodes: 3, ready_nodes: 3, services: 2, complete_services: 2 }),
             is_worker: false,
         }
@@ -136,6 +152,18 @@ CRITICAL ContainerFails: web on node2 (since 5 minutes ago)
 "
         );
         let many = render(&report(&[Severity::Warning; 12], &[]), now);
-        assert!(many.ends_with("2 more. To list all: `gantry alert ls`\n"), "{many}");
+        let more = "2 more (ContainerFails/web, ContainerFails/web). To list all: `gantry alert ls`\n";
+        assert!(many.ends_with(more), "{many}");
+    }
+
+    #[test]
+    fn a_silenced_alert_is_only_counted() {
+        let mut report = report(&[Severity::Critical], &[]);
+        report.alerts[0].silenced_by.push("s1".into());
+        assert_eq!(OverallStatus::new(&report.alerts, &[]), OverallStatus::Ok);
+        assert_eq!(
+            render(&report, Timestamp::UNIX_EPOCH),
+            "No alerts. 1 silenced. 3/3 nodes ready, 2/2 services complete.\n"
+        );
     }
 }

@@ -236,6 +236,7 @@ mod tests {
             since: jiff::Timestamp::UNIX_EPOCH,
             is_of_cluster: false,
             node: String::new(),
+            silenced_by: Vec::new(),
         };
         let found = of_alert(&alert("CertificateRefused")).expect("a finding");
         assert_eq!(

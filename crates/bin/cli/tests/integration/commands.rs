@@ -218,7 +218,8 @@ fn names_of_operands_cannot_change_the_request() {
 
 #[test]
 fn status_needs_one_request_and_exits_with_3_after_any_error() {
-    let healthy = Answer::Plain(200, r#"{"Alerts":[],"Unknown":[],"Cluster":null,"IsWorker":false}"#);
+    let healthy =
+        Answer::Plain(200, r#"{"Status":"ok","Alerts":[],"Unknown":[],"Cluster":null,"IsWorker":false}"#);
     let daemon = ScriptedDaemon::start(&[("GET /gantry/status", healthy)]);
     assert_eq!(daemon.run(&["status"]), ExitCode::SUCCESS);
     assert_eq!(daemon.asked(), ["GET /gantry/status"]);

@@ -1,0 +1,118 @@
+//! `gantry alert silence`
+
+use crate::command::compose::project::ensure_cluster;
+use crate::command::resource;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::table::{self, List, ListOptions};
+use clap::{Args, Subcommand};
+use gantry_endpoints::monitoring::GetStatus;
+use gantry_endpoints::resources::PutResource;
+use gantry_model::duration;
+use gantry_model::time::Time;
+use gantry_resources::silence::Silence;
+use gantry_resources::{RawResource, Resource, from_value};
+use jiff::Timestamp;
+use std::time::Duration;
+
+/// Arguments.
+#[derive(Debug, Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true,
+    after_help = "Example:\n  gantry alert silence NodeDown/node3 --duration 2h --comment 'new disk'"
+)]
+pub struct Arguments {
+    #[command(subcommand)]
+    action: Option<Action>,
+    /// The alerts to mute; `gantry alert ls -q` lists them in this form
+    #[arg(value_name = "RULE[/SUBJECT]", required = true)]
+    matcher: Option<String>,
+    /// How long the silence lasts
+    #[arg(short, long, default_value = "1h", value_parser = duration::parse)]
+    duration: Duration,
+    /// The reason for the silence
+    #[arg(long)]
+    comment: Option<String>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// List silences
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
+        #[arg(long)]
+        format: Option<String>,
+        /// Only display IDs
+        #[arg(short, long)]
+        quiet: bool,
+    },
+    /// End one or more silences
+    #[command(visible_aliases = ["remove", "expire"])]
+    Rm {
+        /// The IDs of the silences
+        #[arg(value_name = "ID", required = true)]
+        ids: Vec<String>,
+    },
+}
+
+/// Runs the command.
+pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    match arguments.action {
+        Some(Action::Ls { format, quiet }) => {
+            list(context).await?.print(&ListOptions { format: format.as_deref(), quiet })
+        }
+        Some(Action::Rm { ids }) => {
+            resource::Resource::Rm { kind: Silence::KIND.to_owned(), names: ids }.run(context).await
+        }
+        None => {
+            let silence = Silence {
+                matcher: arguments.matcher.unwrap_or_default(),
+                ends_at: Time::from(Timestamp::now()).after(arguments.duration),
+                comment: arguments.comment.unwrap_or_default(),
+                created_by: String::new(),
+            };
+            create(&silence, context).await
+        }
+    }
+}
+
+async fn create(silence: &Silence, context: &Context) -> Result<()> {
+    let random = getrandom::u64().map_err(|error| Error::Stream(format!("generate an ID: {error}")))?;
+    let name = format!("{:012x}", random >> 16);
+    let body = RawResource::new(Silence::KIND, &name, silence);
+    ensure_cluster(context).await?;
+    context.client.call(PutResource { kind: Silence::KIND.to_owned(), name: name.clone(), body }).await?;
+    table::line(&name);
+    // A silence may precede its alert, but a misspelt one would go unnoticed.
+    if let Ok(report) = context.client.call(GetStatus {}).await
+        && !report.alerts.iter().any(|alert| silence.matches(&alert.rule, &alert.about))
+    {
+        eprintln!("WARNING: no active alert matches {}", silence.matcher);
+    }
+    Ok(())
+}
+
+async fn list(context: &Context) -> Result<List> {
+    let columns = [
+        ("ID", "ID"),
+        ("MATCHER", "Matcher"),
+        ("ENDS AT", "EndsAt"),
+        ("CREATED BY", "CreatedBy"),
+        ("COMMENT", "Comment"),
+    ];
+    let mut list = List::new(&columns, "ID");
+    for stored in resource::list(Silence::KIND, &[], context).await? {
+        // One that does not parse has no effect, and raises the alert InvalidResource.
+        let Ok(silence) = from_value::<Silence>(&stored.spec) else { continue };
+        list.push([
+            ("ID", stored.metadata.name),
+            ("Matcher", silence.matcher),
+            ("EndsAt", format!("{:.0}", silence.ends_at.timestamp())),
+            ("CreatedBy", silence.created_by),
+            ("Comment", silence.comment),
+        ]);
+    }
+    Ok(list)
+}
