@@ -15,6 +15,7 @@ mod webhook;
 
 use crate::Monitor;
 use gantry_endpoints::monitoring::{self as api, Severity};
+use gantry_model::time::Time;
 use gantry_resources::silence::Silences;
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
@@ -43,8 +44,10 @@ pub struct Alert {
     pub summary: String,
     /// What to do. A command line at the end stands between backticks.
     pub advice: String,
-    /// When it began.
+    /// When it began: the time that the rule knows, or else when it was first seen.
     pub since: Timestamp,
+    /// When this daemon first saw it.
+    first_seen: Timestamp,
     /// Whether every manager sees it.
     is_of_cluster: bool,
     /// For how long it must be so before anybody is told.
@@ -77,7 +80,8 @@ impl Alert {
             about: about.into(),
             summary: String::new(),
             advice: String::new(),
-            since: Timestamp::UNIX_EPOCH,
+            since: Timestamp::MAX,
+            first_seen: Timestamp::MAX,
             is_of_cluster: false,
             pending_for: Duration::ZERO,
             is_notified: false,
@@ -94,6 +98,12 @@ impl Alert {
         self
     }
 
+    /// Sets a start time from the cluster's state, which a restart or an election does not reset.
+    fn since(mut self, since: Option<impl Into<Time>>) -> Alert {
+        self.since = since.map_or(Timestamp::MAX, |since| since.into().timestamp());
+        self
+    }
+
     /// Many things are wrong for a moment and then mend themselves.
     fn after(mut self, seconds: u64) -> Alert {
         self.pending_for = Duration::from_secs(seconds);
@@ -101,7 +111,7 @@ impl Alert {
     }
 
     fn is_due(&self, now: Timestamp) -> bool {
-        now.duration_since(self.since).unsigned_abs() >= self.pending_for
+        now.duration_since(self.first_seen).unsigned_abs() >= self.pending_for
     }
 }
 
@@ -176,7 +186,7 @@ impl Alerts {
         let baseline = *self.baseline.lock();
         baseline.is_some_and(|baseline| {
             baseline.has_leader == has_leader
-                && self.lock().values().all(|alert| alert.since > baseline.at || alert.is_due(now))
+                && self.lock().values().all(|alert| alert.first_seen > baseline.at || alert.is_due(now))
         })
     }
 
@@ -200,7 +210,8 @@ impl Alerts {
                 continue;
             }
             let old = known.remove(&key);
-            alert.since = old.as_ref().map_or(now, |old| old.since);
+            alert.first_seen = old.as_ref().map_or(now, |old| old.first_seen);
+            alert.since = alert.since.min(old.as_ref().map_or(now, |old| old.since));
             alert.is_notified = old.is_some_and(|old| old.is_notified);
             if !alert.is_notified
                 && alert.is_due(now)
@@ -292,6 +303,16 @@ mod tests {
         alerts.mark_and_sort(&mut listed, at(5));
         assert_eq!((listed[0].is_silenced(), listed[1].silenced_by.concat()), (false, "s1".to_owned()));
         assert_eq!(begun(10), ["web"]);
+    }
+
+    #[test]
+    fn an_alert_keeps_the_earliest_start_time_that_its_rule_knows() {
+        let alerts = Alerts::default();
+        let at = |second: i64| Timestamp::from_second(second).unwrap();
+        let found =
+            |since| vec![Alert::new("Missing", Severity::Warning, "web").since(Some(at(since))).after(10)];
+        assert_eq!(alerts.update(found(1), at(100)), AlertChanges::default(), "the delay still applies");
+        assert_eq!(alerts.update(found(50), at(110)).begun[0].since, at(1));
     }
 
     #[test]

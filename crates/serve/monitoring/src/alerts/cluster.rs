@@ -12,7 +12,7 @@ use gantry_model::task::{Task, TaskState};
 use gantry_planner::State;
 use gantry_planner::assignment::serves;
 use gantry_planner::job::{invalid_schedules, problems};
-use gantry_planner::status::service_status;
+use gantry_planner::status::{latest_tasks, service_status};
 use gantry_resources::certificate::Certificate;
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         alerts.extend(monitor.alerts.invalid_routes.lock().evaluate(&state));
         alerts.extend(jobs(&state, monitor.cluster.now()));
         let mut loops = monitor.alerts.crash_loops.lock();
-        loops.observe(&state, now);
+        loops.observe(&state, monitor.cluster.now());
         alerts.extend(
             state
                 .persistent_services()
@@ -156,7 +156,12 @@ fn lost(node: &Node) -> Option<Alert> {
         if node.status.message.is_empty() { String::new() } else { format!(" ({})", node.status.message) };
     let summary = format!("Node {} does not answer{reason}.", name(node));
     let advice = "Its tasks are started elsewhere, except those with volumes. Look at the machine and at its daemon: `systemctl status gantry`";
-    Some(Alert::new("NodeDown", Severity::Critical, name(node)).summary(summary).advice(advice))
+    Some(
+        Alert::new("NodeDown", Severity::Critical, name(node))
+            .summary(summary)
+            .advice(advice)
+            .since(node.status.since),
+    )
 }
 
 fn paths(node: &Node) -> impl Iterator<Item = Alert> {
@@ -230,14 +235,26 @@ fn update(service: &Service, reason: &str, now: Timestamp) -> Option<Alert> {
             let summary = format!("The update of {name} stands still: {}.{reason}", update.message);
             let advice =
                 format!("Return to the version before, or update it again: `gantry service rollback {name}`");
-            Some(Alert::new("UpdateFailed", Severity::Critical, name).summary(summary).advice(advice))
+            Some(
+                Alert::new("UpdateFailed", Severity::Critical, name)
+                    .summary(summary)
+                    .advice(advice)
+                    .since(update.started_at),
+            )
         }
+        // Only an automatic rollback leaves no previous spec. A manual one is a repair.
         UpdateState::RollbackCompleted
-            if update.completed_at.is_some_and(|at| seconds(at) < ROLLBACK_WINDOW_SECS) =>
+            if service.previous_spec.is_none()
+                && update.completed_at.is_some_and(|at| seconds(at) < ROLLBACK_WINDOW_SECS) =>
         {
             let summary = format!("The last update of {name} failed, and the old version is back.{reason}");
             let advice = format!("See why the new one did not run: `gantry service ps --no-trunc {name}`");
-            Some(Alert::new("UpdateTakenBack", Severity::Warning, name).summary(summary).advice(advice))
+            Some(
+                Alert::new("UpdateTakenBack", Severity::Warning, name)
+                    .summary(summary)
+                    .advice(advice)
+                    .since(update.completed_at),
+            )
         }
         _ => None,
     }
@@ -254,7 +271,17 @@ fn missing(state: &State, service: &Service, reason: &str, timeout: u64) -> Opti
     let severity = if running == 0 { Severity::Critical } else { Severity::Warning };
     let summary = format!("Of {name} {running} of {replicas} containers run.{reason}");
     let advice = format!("See what the others wait for: `gantry service ps --no-trunc {name}`");
-    Some(Alert::new("TasksMissing", severity, name).summary(summary).advice(advice).after(timeout))
+    let absent = latest_tasks(state, service)
+        .into_iter()
+        .filter(|task| !matches!(task.status.state, TaskState::Running | TaskState::Complete));
+    let since = absent.filter_map(|task| task.ended_at.or(task.created_at)).min();
+    Some(
+        Alert::new("TasksMissing", severity, name)
+            .summary(summary)
+            .advice(advice)
+            .since(since)
+            .after(timeout),
+    )
 }
 
 /// What the newest task with an error says.

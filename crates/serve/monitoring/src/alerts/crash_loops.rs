@@ -4,13 +4,16 @@ use super::{Alert, Severity};
 use gantry_model::id::{ServiceId, TaskId};
 use gantry_model::service::Service;
 use gantry_model::task::{Task, TaskState};
+use gantry_model::time::Time;
 use gantry_planner::State;
-use gantry_planner::status::{is_up_to_date, latest_tasks, service_status};
+use gantry_planner::status::{first_failure, is_up_to_date, latest_tasks};
 use jiff::{SignedDuration, Timestamp};
 use std::collections::HashMap;
 
 /// How long a failure counts.
 const WINDOW: SignedDuration = SignedDuration::from_mins(10);
+/// How long all tasks must run, at least, before a crash loop counts as over.
+const MIN_STABLE_RUN: SignedDuration = SignedDuration::from_secs(30);
 
 /// The recent failures of each service. They are collected over several evaluations, because the store keeps only
 /// the last few tasks of a slot.
@@ -19,15 +22,42 @@ pub struct CrashLoops(HashMap<ServiceId, Failures>);
 
 #[derive(Debug, Default)]
 struct Failures {
-    /// When each task failed.
-    tasks: HashMap<TaskId, Timestamp>,
+    /// When each task started, if it did, and when it failed.
+    tasks: HashMap<TaskId, (Option<Timestamp>, Timestamp)>,
     /// The error of the task that failed last.
     last_error: String,
+    /// When the streak of failures in that task's slot began.
+    since: Option<Timestamp>,
+    /// The first task of that streak, if it has a log.
+    first_task: Option<TaskId>,
+    /// Whether the service has been stable since its last failure.
+    has_recovered: bool,
+}
+
+fn ended_at(task: &Task) -> Option<Timestamp> {
+    task.ended_at.or(task.status.timestamp).map(Time::timestamp)
+}
+
+impl Failures {
+    /// Whether each replica has finished, or has run for twice as long as any restarted task lasted.
+    fn is_stable(&self, state: &State, service: &Service, now: Timestamp) -> bool {
+        let earliest = self.tasks.values().map(|(_, ended)| *ended).min();
+        let restarted = self.tasks.values().filter(|(started, _)| *started > earliest);
+        let longest = restarted.filter_map(|(started, ended)| Some(ended.duration_since((*started)?))).max();
+        let needed = MIN_STABLE_RUN.max(longest.unwrap_or(SignedDuration::ZERO) * 2);
+        latest_tasks(state, service).iter().all(|task| match task.status.state {
+            TaskState::Running => {
+                task.running_at.is_some_and(|at| now.duration_since(at.timestamp()) >= needed)
+            }
+            TaskState::Complete | TaskState::Shutdown | TaskState::Orphaned => true,
+            _ => false,
+        })
+    }
 }
 
 impl CrashLoops {
     /// Records the failed tasks in the store. A service is forgotten when it has no recent failure with its current
-    /// spec, so deploying a fix resolves the alert.
+    /// spec, so deploying a fix resolves the alert. `now` is the cluster's time.
     pub fn observe(&mut self, state: &State, now: Timestamp) {
         let is_recent = |time: Timestamp| now.duration_since(time) < WINDOW;
         let mut known = std::mem::take(&mut self.0);
@@ -35,14 +65,26 @@ impl CrashLoops {
             let failed: Vec<(Timestamp, &Task)> = state
                 .tasks_of_service(&service.id)
                 .filter(|task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected))
-                .filter_map(|task| Some((task.status.timestamp?.timestamp(), &**task)))
+                .filter_map(|task| Some((ended_at(task)?, &**task)))
                 .filter(|(time, task)| is_recent(*time) && is_up_to_date(service, task))
                 .collect();
-            let Some((_, last)) = failed.iter().max_by_key(|(time, _)| *time) else { continue };
+            let Some(&(_, last)) = failed.iter().max_by_key(|(time, _)| *time) else { continue };
             let mut failures = known.remove(&service.id).unwrap_or_default();
-            failures.tasks.retain(|_, time| is_recent(*time));
-            failures.tasks.extend(failed.iter().map(|(time, task)| (task.id.clone(), *time)));
+            failures.tasks.retain(|_, (_, ended)| is_recent(*ended));
+            for (ended, task) in failed {
+                let run = (task.running_at.map(Time::timestamp), ended);
+                if failures.tasks.insert(task.id.clone(), run).is_none() {
+                    failures.has_recovered = false;
+                }
+            }
+            failures.has_recovered = failures.has_recovered
+                || service.spec.is_stopped()
+                || failures.is_stable(state, service, now);
             failures.last_error.clone_from(&last.status.err);
+            let first = first_failure(state, service, last);
+            failures.since = first.and_then(ended_at);
+            failures.first_task =
+                first.filter(|task| task.status.state == TaskState::Failed).map(|task| task.id.clone());
             self.0.insert(service.id.clone(), failures);
         }
     }
@@ -52,12 +94,10 @@ impl CrashLoops {
         self.0.get(service).map_or(0, |failures| failures.tasks.len())
     }
 
-    /// Returns the alert of a service with at least `limit` recent failures, unless it has finished since.
+    /// Returns the alert of a service with at least `limit` recent failures, unless it has recovered since.
     pub fn alert(&self, state: &State, service: &Service, limit: usize) -> Option<Alert> {
-        let Failures { tasks, last_error } = self.0.get(&service.id)?;
-        let status = service_status(state, service);
-        if tasks.len() < limit || (status.finished_tasks > 0 && status.finished_tasks == status.desired_tasks)
-        {
+        let Failures { tasks, last_error, since, first_task, has_recovered } = self.0.get(&service.id)?;
+        if tasks.len() < limit || *has_recovered {
             return None;
         }
         let not_restarted =
@@ -69,8 +109,13 @@ impl CrashLoops {
             tasks.len() - not_restarted,
             last_error.trim_end_matches('.')
         );
-        let advice = format!("Check its logs: `gantry service logs --tail 50 {name}`");
-        Some(Alert::new("TaskFails", Severity::Critical, name).summary(summary).advice(advice))
+        let advice = match first_task {
+            Some(task) => {
+                format!("Check the log of its first failure: `gantry service logs --tail 50 {task}`")
+            }
+            None => format!("See why its tasks fail: `gantry service ps --no-trunc {name}`"),
+        };
+        Some(Alert::new("TaskFails", Severity::Critical, name).summary(summary).advice(advice).since(*since))
     }
 }
 
@@ -96,6 +141,7 @@ mod tests {
                 spec_version: web.spec_version,
                 slot: 1,
                 created_at: Some(at(second).into()),
+                running_at: (end == TaskState::Running).then(|| at(second).into()),
                 desired_state: TaskState::Shutdown,
                 status: TaskStatus {
                     state: end,
@@ -127,6 +173,19 @@ mod tests {
             Some("Service web keeps failing (restarts in the last 10 minutes: 4). Last failure: error 5.")
         );
         assert_eq!(summary(&mut loops, &failed([4, 5]), at(5) + WINDOW), None);
+    }
+
+    #[test]
+    fn a_crash_loop_names_its_first_failure_and_ends_when_the_service_is_stable() {
+        let failed = TaskState::Failed;
+        let state = history(&[(1, failed), (2, failed), (3, failed), (4, TaskState::Running)]);
+        let mut loops = CrashLoops::default();
+        loops.observe(&state, at(33));
+        let alert = loops.alert(&state, state.service_named("web").unwrap(), 3).unwrap();
+        assert_eq!(alert.since, at(1));
+        assert!(alert.advice.contains(TaskId::from_random([1; 17]).as_str()), "{}", alert.advice);
+        assert_eq!(summary(&mut loops, &state, at(34)), None);
+        assert!(summary(&mut loops, &history(&[(40, failed)]), at(40)).is_some(), "it fails again");
     }
 
     #[test]

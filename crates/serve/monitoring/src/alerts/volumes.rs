@@ -15,10 +15,11 @@ const PENDING_SECS: u64 = 5;
 
 pub fn evaluate(state: &State) -> Vec<Alert> {
     let waiting = state.unplaced().filter(|task| task.status.pending_cause == Some(PendingCause::Volume));
-    let waiting: BTreeMap<&String, &String> =
-        waiting.map(|task| (&task.service_name, &task.status.err)).collect();
-    let unavailable = waiting.into_iter().map(|(service, reason)| {
+    let waiting: BTreeMap<&String, &Arc<Task>> = waiting.map(|task| (&task.service_name, task)).collect();
+    let unavailable = waiting.into_iter().map(|(service, task)| {
+        let reason = &task.status.err;
         Alert::new("VolumeUnavailable", Severity::Critical, service)
+            .since(task.created_at)
             .summary(format!("Service {service} waits for its data: {reason}."))
             .advice("It starts as soon as it can reach its data. To see the nodes of all volumes: `gantry volume ls --cluster`")
             .after(PENDING_SECS)

@@ -86,7 +86,9 @@ mod tests {
 
     #[test]
     fn a_message_is_what_receivers_of_alertmanager_expect() {
-        let alert = Alert::new("DiskFull", Severity::Critical, "node1").summary("It is full.");
+        let alert = Alert::new("DiskFull", Severity::Critical, "node1")
+            .summary("It is full.")
+            .since(Some(Timestamp::UNIX_EPOCH));
         let message = message(&[alert], "firing", "node1", Timestamp::UNIX_EPOCH);
         assert_eq!(message["version"], "4");
         let alert = &message["alerts"][0];
