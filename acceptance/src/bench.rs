@@ -27,6 +27,7 @@ pub mod runtime;
 pub mod s3;
 pub mod services;
 pub mod starts;
+pub mod status;
 pub mod syslog;
 
 use std::time::{Duration, Instant};

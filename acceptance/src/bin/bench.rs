@@ -4,7 +4,7 @@
 use acceptance::bench::{
     applications, autoscaling, build, burst, docker_comparison, engine, functions, handover, hundred_nodes,
     images, jobs, memory, network, plugins, previous_build, qos_classes, rbac, rootless, router, runtime, s3,
-    services, starts, syslog,
+    services, starts, status, syslog,
 };
 use std::process::ExitCode;
 
@@ -36,6 +36,7 @@ const ALL: &[Bench] = &[
     ("plugins", plugins::run),
     ("s3", s3::run),
     ("rbac", rbac::run),
+    ("status", status::run),
 ];
 
 /// These run only if they are named: parts of other benchmarks, and those that need an older build or many minutes.

@@ -12,6 +12,7 @@ use jiff::Timestamp;
 use std::collections::BTreeSet;
 
 /// A certificate that the cluster has.
+#[derive(Debug)]
 pub struct StoredCertificate {
     /// The name of its secret.
     pub secret: String,

@@ -124,6 +124,17 @@ pub struct Alerts {
     silences: Mutex<Silences>,
     invalid_routes: Mutex<routes::InvalidRoutes>,
     crash_loops: Mutex<crash_loops::CrashLoops>,
+    certificates: Mutex<certificates::CertificateCache>,
+    /// `None` before the first evaluation of the cluster.
+    service_counts: Mutex<Option<ServiceCounts>>,
+}
+
+/// The services at the last evaluation.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ServiceCounts {
+    pub(crate) all: usize,
+    /// Those whose desired tasks are all running or have finished.
+    pub(crate) complete: usize,
 }
 
 /// The first evaluation since the daemon started, or since this node gained or lost a leader. Without a leader,
@@ -153,6 +164,10 @@ impl Alerts {
             self.lock().values().filter(|alert| alert.is_due(now)).cloned().map(Into::into).collect();
         self.mark_and_sort(&mut due, now);
         due
+    }
+
+    pub(crate) fn service_counts(&self) -> Option<ServiceCounts> {
+        *self.service_counts.lock()
     }
 
     pub(crate) fn set_silences(&self, silences: Silences) {

@@ -92,6 +92,8 @@ pub struct Monitor {
     pub history: history::History,
     /// The active alerts.
     pub alerts: alerts::Alerts,
+    /// The alerts of the other nodes.
+    pub remote_alerts: status::RemoteAlerts,
 }
 
 impl Monitor {

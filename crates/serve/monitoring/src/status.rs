@@ -1,20 +1,66 @@
 //! The report behind `gantry status`: the alerts of all nodes, and the reasons why some may be missing.
 
 use crate::Monitor;
-use gantry_cluster::{LocalInfo, LocalNodeState};
+use gantry_cluster::{Cluster, LocalInfo, LocalNodeState};
 use gantry_endpoints::monitoring::{Alert, ClusterSummary, OverallStatus, StatusReport};
 use gantry_executor::faults::nodes::NodeRequest;
+use gantry_model::id::NodeId;
 use gantry_model::node::NodeState;
 use gantry_planner::State;
-use gantry_planner::status::service_status;
 use http::Method;
 use jiff::Timestamp;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
 
 /// How long another node may take to list its alerts.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Up to this many other nodes are asked for each report.
+const MAX_UNCACHED_NODES: usize = 10;
+/// How long the responses of more nodes are reused.
+const MAX_CACHE_AGE: Duration = Duration::from_secs(15);
 
-/// Gathers the report. A manager asks the other nodes concurrently.
+/// The alerts of other nodes, and a sentence for each node that did not respond.
+type Responses = (Vec<Alert>, Vec<String>);
+
+/// Fetches the alerts of the other nodes. In a large cluster, all clients share one round of requests.
+#[derive(Debug, Default)]
+pub struct RemoteAlerts(Mutex<Option<(Instant, Responses)>>);
+
+impl RemoteAlerts {
+    async fn get(&self, cluster: &Cluster, state: &State, own: &NodeId) -> Responses {
+        // A node that is down has the alert NodeDown.
+        let others: Vec<(NodeId, Vec<u8>)> = state
+            .nodes()
+            .iter()
+            .filter(|node| node.id != *own && node.status.state != NodeState::Down)
+            .map(|node| (node.id.clone(), Vec::new()))
+            .collect();
+        if others.len() <= MAX_UNCACHED_NODES {
+            return ask(cluster, state, others).await;
+        }
+        let mut cached = self.0.lock().await;
+        if let Some((_, responses)) = cached.as_ref().filter(|(time, _)| time.elapsed() < MAX_CACHE_AGE) {
+            return responses.clone();
+        }
+        let responses = ask(cluster, state, others).await;
+        *cached = Some((Instant::now(), responses.clone()));
+        responses
+    }
+}
+
+async fn ask(cluster: &Cluster, state: &State, nodes: Vec<(NodeId, Vec<u8>)>) -> Responses {
+    let request = NodeRequest { method: Method::GET, target: "/gantry/alerts", timeout: NODE_TIMEOUT };
+    let (responses, failures) = request.ask::<Vec<Alert>>(cluster, state, nodes).await;
+    let mut all = Vec::new();
+    for (id, alerts) in responses {
+        let node = state.node(&id).map_or(id.as_str(), |node| &node.description.hostname);
+        let local = alerts.into_iter().filter(|alert| !alert.is_of_cluster);
+        all.extend(local.map(|alert| remote_alert(alert, node)));
+    }
+    (all, failures)
+}
+
+/// Gathers the report from the results of the last evaluations.
 pub async fn report(monitor: &Monitor) -> StatusReport {
     let (cluster, name) = (&monitor.cluster, &monitor.name);
     let (info, has_leader) = (cluster.info(), cluster.has_leader());
@@ -39,23 +85,16 @@ pub async fn report(monitor: &Monitor) -> StatusReport {
         alert.node.clone_from(name);
     }
     if let Some(state) = state.filter(|_| has_leader) {
-        // A node that is down has the alert NodeDown.
-        let others: Vec<_> = state
-            .nodes()
-            .iter()
-            .filter(|node| node.id != info.node_id && node.status.state != NodeState::Down)
-            .map(|node| (node.id.clone(), Vec::new()))
-            .collect();
-        let request = NodeRequest { method: Method::GET, target: "/gantry/alerts", timeout: NODE_TIMEOUT };
-        let (responses, failures) = request.ask::<Vec<Alert>>(cluster, &state, others).await;
-        for (id, alerts) in responses {
-            let node = state.node(&id).map_or(id.as_str(), |node| &node.description.hostname);
-            let local = alerts.into_iter().filter(|alert| !alert.is_of_cluster);
-            report.alerts.extend(local.map(|alert| remote_alert(alert, node)));
-        }
+        let (alerts, failures) = monitor.remote_alerts.get(cluster, &state, &info.node_id).await;
+        report.alerts.extend(alerts);
         monitor.alerts.mark_and_sort(&mut report.alerts, Timestamp::now());
         report.unknown.extend(failures);
-        report.cluster = Some(summary(&state));
+        report.cluster = monitor.alerts.service_counts().map(|services| ClusterSummary {
+            nodes: state.nodes().len(),
+            ready_nodes: state.nodes().iter().filter(|node| node.status.state == NodeState::Ready).count(),
+            services: services.all,
+            complete_services: services.complete,
+        });
     }
     report.status = OverallStatus::new(&report.alerts, &report.unknown);
     report
@@ -78,18 +117,6 @@ fn remote_alert(mut alert: Alert, node: &str) -> Alert {
         alert.advice = alert.advice.replace("`gantry ", &format!("`gantry --node {node} "));
     }
     Alert { node: node.to_owned(), ..alert }
-}
-
-fn summary(state: &State) -> ClusterSummary {
-    let statuses = state.persistent_services().map(|service| service_status(state, service));
-    ClusterSummary {
-        nodes: state.nodes().len(),
-        ready_nodes: state.nodes().iter().filter(|node| node.status.state == NodeState::Ready).count(),
-        services: state.persistent_services().count(),
-        complete_services: statuses
-            .filter(|it| it.running_tasks + it.finished_tasks >= it.desired_tasks)
-            .count(),
-    }
 }
 
 #[cfg(test)]

@@ -231,6 +231,7 @@ impl<'s> Node<'s> {
             job_trace: Default::default(),
             history: History::open(settings.data_root.join("history")),
             alerts: Default::default(),
+            remote_alerts: Default::default(),
         })
     }
 

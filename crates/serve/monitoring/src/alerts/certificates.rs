@@ -1,13 +1,57 @@
 //! Alerts for certificates that expire soon.
 
 use super::{Alert, Severity};
+use gantry_model::http_ingress::CERTIFICATE_LABEL;
+use gantry_model::id::SecretId;
+use gantry_model::service::Version;
 use gantry_planner::State;
 use gantry_planner::acme::StoredCertificate;
 use gantry_resources::certificate::Certificate;
 use jiff::Timestamp;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 /// How long an ACME renewal may take before it raises an alert.
 const RENEWAL_SECS: u64 = 60;
+
+/// Parsed certificates. They are parsed again only after a change.
+#[derive(Debug, Default)]
+pub struct CertificateCache {
+    secrets: Vec<(SecretId, Version)>,
+    stored: Vec<StoredCertificate>,
+    /// The modification time and the expiry of each file.
+    files: HashMap<PathBuf, (SystemTime, i64)>,
+}
+
+impl CertificateCache {
+    /// Returns the certificates in the cluster's secrets.
+    pub fn stored(&mut self, state: &State) -> &[StoredCertificate] {
+        let labelled =
+            state.secrets().iter().filter(|secret| secret.spec.labels.contains_key(CERTIFICATE_LABEL));
+        let secrets: Vec<_> = labelled.map(|secret| (secret.id.clone(), secret.version)).collect();
+        if secrets != self.secrets {
+            self.stored = gantry_executor::certificates::certificates(state);
+            self.secrets = secrets;
+        }
+        &self.stored
+    }
+
+    /// Returns when the certificate in a PEM file expires, in seconds since the Unix epoch.
+    pub fn file_expiry(&mut self, path: &Path) -> Option<i64> {
+        let modified = path.metadata().and_then(|metadata| metadata.modified()).ok()?;
+        if let Some(&(_, until)) = self.files.get(path).filter(|(time, _)| *time == modified) {
+            return Some(until);
+        }
+        let der = CertificateDer::from_pem_file(path).ok()?;
+        let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
+        let until = certificate.validity().not_after.timestamp();
+        self.files.insert(path.to_owned(), (modified, until));
+        Some(until)
+    }
+}
 
 /// Returns the severity and a phrase such as "expires in 5 days", if fewer than `limit` days are left. `until` is in
 /// seconds since the Unix epoch.

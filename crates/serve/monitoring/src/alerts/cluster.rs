@@ -2,12 +2,12 @@
 
 use super::crash_loops::CrashLoops;
 use super::rules::Rules;
-use super::{Alert, Severity, certificates};
+use super::{Alert, ServiceCounts, Severity, certificates};
 use crate::Monitor;
 use gantry_model::duration;
 use gantry_model::job::{JobProblem, JobProblemKind};
 use gantry_model::node::{Node, NodeState, Reachability};
-use gantry_model::service::{Service, UpdateState};
+use gantry_model::service::{Service, ServiceStatus, UpdateState};
 use gantry_model::task::{Task, TaskState};
 use gantry_planner::State;
 use gantry_planner::assignment::serves;
@@ -35,8 +35,13 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         alerts.extend(nodes.iter().flat_map(paths));
         alerts.extend(nodes.iter().filter_map(clock));
         alerts.extend(refused_certificates(&state));
-        let stored = gantry_executor::certificates::certificates(&state);
-        alerts.extend(certificates::sites(&state, &stored, now, rules.limits.certificate_expires));
+        let mut cache = monitor.alerts.certificates.lock();
+        alerts.extend(certificates::sites(
+            &state,
+            cache.stored(&state),
+            now,
+            rules.limits.certificate_expires,
+        ));
         alerts.extend(invalid_resources(&state));
         alerts.extend(super::volumes::evaluate(&state));
         alerts.extend(invalid_services(&state));
@@ -44,11 +49,15 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         alerts.extend(jobs(&state, monitor.cluster.now()));
         let mut loops = monitor.alerts.crash_loops.lock();
         loops.observe(&state, monitor.cluster.now());
-        alerts.extend(
-            state
-                .persistent_services()
-                .filter_map(|service| service_alert(&state, service, &loops, rules, now)),
-        );
+        let mut counts = ServiceCounts::default();
+        for service in state.persistent_services() {
+            let status = service_status(&state, service);
+            counts.all += 1;
+            counts.complete +=
+                usize::from(status.running_tasks + status.finished_tasks >= status.desired_tasks);
+            alerts.extend(service_alert(&state, service, &status, &loops, rules, now));
+        }
+        *monitor.alerts.service_counts.lock() = Some(counts);
     }
     alerts.retain(|alert| rules.has(&alert.rule));
     alerts.iter_mut().for_each(|alert| alert.is_of_cluster = true);
@@ -210,6 +219,7 @@ fn jobs(state: &State, now: Timestamp) -> Vec<Alert> {
 fn service_alert(
     state: &State,
     service: &Service,
+    status: &ServiceStatus,
     loops: &CrashLoops,
     rules: &Rules,
     now: Timestamp,
@@ -221,7 +231,7 @@ fn service_alert(
     let found = [
         update(service, &reason, now),
         loops.alert(state, service, rules.limits.task_fails),
-        missing(state, service, &reason, rules.limits.tasks_missing),
+        missing(state, service, status, &reason, rules.limits.tasks_missing),
     ];
     found.into_iter().flatten().find(|alert| rules.has(&alert.rule))
 }
@@ -260,10 +270,15 @@ fn update(service: &Service, reason: &str, now: Timestamp) -> Option<Alert> {
     }
 }
 
-fn missing(state: &State, service: &Service, reason: &str, timeout: u64) -> Option<Alert> {
+fn missing(
+    state: &State,
+    service: &Service,
+    status: &ServiceStatus,
+    reason: &str,
+    timeout: u64,
+) -> Option<Alert> {
     let name = &service.spec.name;
     let replicas = service.replicas()?;
-    let status = service_status(state, service);
     let (running, replicas) = (status.running_tasks, replicas - status.finished_tasks);
     if running >= replicas {
         return None;

@@ -8,8 +8,6 @@ use gantry_engine::{ContainerView, HealthStatus};
 use gantry_linux::host::Disk;
 use gantry_model::container::ContainerStatus;
 use jiff::Timestamp;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use std::path::Path;
 
 /// With less free space than this, in percent, hardly anything works.
@@ -70,13 +68,12 @@ fn disk(monitor: &Monitor, limits: &Limits) -> Option<Alert> {
 
 fn certificates(monitor: &Monitor, limits: &Limits) -> Vec<Alert> {
     let files = monitor.settings.certificates.iter();
-    files.filter_map(|(of, path)| certificate(of, path, &monitor.name, limits.certificate_expires)).collect()
+    files.filter_map(|(of, path)| certificate(monitor, of, path, limits.certificate_expires)).collect()
 }
 
-fn certificate(of: &str, path: &Path, node: &str, most: i64) -> Option<Alert> {
-    let certificate = CertificateDer::from_pem_file(path).ok()?;
-    let (_, certificate) = x509_parser::parse_x509_certificate(&certificate).ok()?;
-    let (severity, when) = expiry(certificate.validity().not_after.timestamp(), Timestamp::now(), most)?;
+fn certificate(monitor: &Monitor, of: &str, path: &Path, most: i64) -> Option<Alert> {
+    let (node, until) = (&monitor.name, monitor.alerts.certificates.lock().file_expiry(path)?);
+    let (severity, when) = expiry(until, Timestamp::now(), most)?;
     let summary = format!("The certificate of {of} on {node} {when}: {}.", path.display());
     let advice = "Put a new one in its place. The daemon takes that of the registry and the panel by itself, for that of the API it must be restarted.";
     Some(
