@@ -23,7 +23,7 @@ pub(crate) use due::CLOCK_JUMP_THRESHOLD;
 pub use due::{TimetableError, invalid_schedules, timetable};
 pub use graph::followers;
 pub(crate) use graph::{find_cycle, leaders};
-pub use view::{is_absent, logged, problems, related, run_view, summary};
+pub use view::{failed_runs, is_absent, logged, problems, related, run_view, summary};
 
 use crate::draft::Draft;
 use crate::object::ObjectRef;

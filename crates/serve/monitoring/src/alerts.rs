@@ -7,7 +7,9 @@ mod certificates;
 mod cluster;
 mod crash_loops;
 mod custom;
+mod http_errors;
 mod node;
+mod reboot;
 mod routes;
 pub mod rules;
 mod volumes;
@@ -246,11 +248,16 @@ impl Alerts {
 /// Looks again and again until the daemon stops.
 pub async fn watch(monitor: Arc<Monitor>, stop: CancellationToken) {
     let mut current = ActiveRules::default();
+    let mut http_errors = http_errors::HttpErrors::default();
+    let rebooted_at = reboot::detect(&monitor);
     while stop.run_until_cancelled(tokio::time::sleep(EVALUATION_INTERVAL)).await.is_some() {
         let now = Timestamp::now();
         let refused = current.refresh(monitor.settings.alert_rules.as_deref(), &monitor.name);
+        let mut found = http_errors.evaluate(&monitor, current.rules.limits.http_errors).await;
+        found.extend(reboot::alert(&monitor.name, rebooted_at, now));
+        found.retain(|alert| current.rules.has(&alert.rule));
         let had_leader = monitor.cluster.has_leader();
-        let found: Vec<Alert> = evaluate(&monitor, &current.rules).into_iter().chain(refused).collect();
+        found.extend(evaluate(&monitor, &current.rules).into_iter().chain(refused));
         // Healthy workers cause no requests to the leader.
         if !found.is_empty()
             && let Ok(Ok(silences)) = tokio::time::timeout(SILENCES_TIMEOUT, monitor.cluster.silences()).await

@@ -112,8 +112,8 @@ fn membership_problem(info: &LocalInfo) -> Option<String> {
 
 /// Attributes an alert to another node, and directs the commands in its advice there.
 fn remote_alert(mut alert: Alert, node: &str) -> Alert {
-    // Faults are stopped through a manager.
-    if alert.rule != "FaultInjected" {
+    // The commands for faults and services need a manager.
+    if !matches!(alert.rule.as_str(), "FaultInjected" | "HttpErrors") {
         alert.advice = alert.advice.replace("`gantry ", &format!("`gantry --node {node} "));
     }
     Alert { node: node.to_owned(), ..alert }

@@ -1,6 +1,6 @@
 //! Jobs and runs as clients see them, and what is wrong with them.
 
-use super::{Job, graph, shards};
+use super::{Job, graph, scheduler_of, shards};
 use crate::state::State;
 use gantry_model::duration;
 use gantry_model::id::ServiceId;
@@ -129,6 +129,23 @@ pub fn problems(state: &State, now: Timestamp) -> Vec<(String, JobProblem)> {
         Some((job.service.spec.name.clone(), found))
     };
     jobs.filter_map(named).collect()
+}
+
+/// Returns the last failed run of each active job that has not succeeded since, unless the job counts as failing.
+pub fn failed_runs(state: &State) -> Vec<Arc<Run>> {
+    let records = state
+        .jobs()
+        .iter()
+        .filter(|record| (1..FAILING_THRESHOLD).contains(&record.failures) && !record.paused);
+    let runs = records.filter_map(|record| {
+        let job = Job::from_service(state, state.service(&record.id)?)?;
+        // An external scheduler handles the failures of its own tasks.
+        if job.spec.is_stopped() || scheduler_of(&job.service.spec).is_some() {
+            return None;
+        }
+        state.runs_of(&record.id).into_iter().rfind(|run| run.state.is_failure())
+    });
+    runs.collect()
 }
 
 /// Whether no job has this name.

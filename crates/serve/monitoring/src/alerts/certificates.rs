@@ -65,8 +65,14 @@ pub fn expiry(until: i64, now: Timestamp, limit: i64) -> Option<(Severity, Strin
     })
 }
 
-/// Returns the alerts for the certificates of the HTTP ingress.
-pub fn sites(state: &State, stored: &[StoredCertificate], now: Timestamp, limit: i64) -> Vec<Alert> {
+/// Returns the alerts for the certificates of the HTTP ingress. `services` has the hosts of each service.
+pub fn sites(
+    state: &State,
+    stored: &[StoredCertificate],
+    services: &[(String, Vec<String>)],
+    now: Timestamp,
+    limit: i64,
+) -> Vec<Alert> {
     let alert = |certificate: &StoredCertificate| {
         let (severity, when) = expiry(certificate.until, now, limit)?;
         // For each name, the reverse proxy serves the certificate that expires last.
@@ -80,8 +86,14 @@ pub fn sites(state: &State, stored: &[StoredCertificate], now: Timestamp, limit:
             return None;
         }
         let secret = &certificate.secret;
+        let is_affected = |host: &String| certificate.covers(host) && !is_replaced(host.as_str());
+        let affected = services.iter().filter(|(_, hosts)| hosts.iter().any(is_affected));
+        let users = match Vec::from_iter(affected.map(|(name, _)| name.as_str())).join(", ") {
+            names if names.is_empty() => names,
+            names => format!(" Affected services: {names}."),
+        };
         let alert = Alert::new("CertificateExpires", severity, format!("secret {secret}"))
-            .summary(format!("The certificate for {} in secret {secret} {when}.", hosts.join(", ")));
+            .summary(format!("The certificate for {} in secret {secret} {when}.{users}", hosts.join(", ")));
         let Some(renew_at) = certificate.renewed else {
             return Some(alert.advice(
                 "Add a new certificate with its chain and key: `gantry secret create --label gantry.http.certificate= NAME FILE`",
@@ -120,11 +132,15 @@ mod tests {
 
     #[test]
     fn a_site_certificate_raises_an_alert_until_it_is_replaced() {
-        let alerts = |stored: &[StoredCertificate]| sites(&State::default(), stored, NOW, 14);
+        let services = ["shop", "blog"].map(|name| (name.to_owned(), vec![format!("{name}.test")]));
+        let alerts = |stored: &[StoredCertificate]| sites(&State::default(), stored, &services, NOW, 14);
         let old = |days| certificate("old", "shop.test", days, None);
         let soon = alerts(&[old(5), certificate("other", "blog.test", 90, None)]);
         assert_eq!((soon.len(), soon[0].severity), (1, Severity::Warning));
-        assert_eq!(soon[0].summary, "The certificate for shop.test in secret old expires in 5 days.");
+        assert_eq!(
+            soon[0].summary,
+            "The certificate for shop.test in secret old expires in 5 days. Affected services: shop."
+        );
         assert_eq!(alerts(&[old(-1)])[0].severity, Severity::Critical);
         assert_eq!(alerts(&[old(5), certificate("new", "shop.test", 90, None)]), []);
     }
@@ -141,7 +157,7 @@ mod tests {
         let (changes, _) =
             gantry_planner::acme::decide(&state, &hosts, &stored, "https://acme.test", &mut ids, NOW);
         state.apply(state.index() + 1, NOW, &changes).unwrap();
-        let alerts = sites(&state, &stored, NOW, 14);
+        let alerts = sites(&state, &stored, &[], NOW, 14);
         assert_eq!(Vec::from_iter(alerts.iter().map(|alert| alert.about.as_str())), ["secret overdue"]);
     }
 }

@@ -5,14 +5,14 @@ use super::rules::Rules;
 use super::{Alert, ServiceCounts, Severity, certificates};
 use crate::Monitor;
 use gantry_model::duration;
-use gantry_model::job::{JobProblem, JobProblemKind};
+use gantry_model::job::{JobProblem, JobProblemKind, Run, RunState};
 use gantry_model::node::{Node, NodeState, Reachability};
 use gantry_model::service::{Service, ServiceStatus, UpdateState};
 use gantry_model::task::{Task, TaskState};
 use gantry_planner::State;
 use gantry_planner::assignment::serves;
-use gantry_planner::job::{invalid_schedules, problems};
-use gantry_planner::status::{latest_tasks, service_status};
+use gantry_planner::job::{failed_runs, invalid_schedules, problems};
+use gantry_planner::status::{is_up_to_date, latest_tasks, service_status};
 use gantry_resources::certificate::Certificate;
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -35,17 +35,19 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         alerts.extend(nodes.iter().flat_map(paths));
         alerts.extend(nodes.iter().filter_map(clock));
         alerts.extend(refused_certificates(&state));
+        let mut routes = monitor.alerts.invalid_routes.lock();
+        alerts.extend(routes.evaluate(&state));
         let mut cache = monitor.alerts.certificates.lock();
         alerts.extend(certificates::sites(
             &state,
             cache.stored(&state),
+            routes.secure_hosts(),
             now,
             rules.limits.certificate_expires,
         ));
         alerts.extend(invalid_resources(&state));
         alerts.extend(super::volumes::evaluate(&state));
         alerts.extend(invalid_services(&state));
-        alerts.extend(monitor.alerts.invalid_routes.lock().evaluate(&state));
         alerts.extend(jobs(&state, monitor.cluster.now()));
         let mut loops = monitor.alerts.crash_loops.lock();
         loops.observe(&state, monitor.cluster.now());
@@ -208,11 +210,52 @@ fn jobs(state: &State, now: Timestamp) -> Vec<Alert> {
                 ("JobLate", Severity::Warning, "See what it waits for: `gantry job history")
             }
         };
+        let since = if kind == JobProblemKind::Failing { failing_since(state, &name) } else { None };
         Alert::new(rule, severity, &name)
+            .since(since)
             .summary(format!("Job {name} is {kind}: {detail}."))
             .advice(format!("{advice} {name}`"))
     };
-    found.into_iter().take(MAX_JOB_ALERTS).map(alert).collect()
+    let failed = failed_runs(state).into_iter().map(|run| failed_run(&run));
+    found.into_iter().map(alert).chain(failed).take(MAX_JOB_ALERTS).collect()
+}
+
+/// Returns the end of a job's oldest known failure since its last success.
+fn failing_since(state: &State, name: &str) -> Option<Timestamp> {
+    let runs = state.runs_of(&state.service_named(name)?.id);
+    let recent = runs.iter().rev().take_while(|run| run.state != RunState::Succeeded);
+    recent.filter(|run| run.state.is_failure()).filter_map(|run| run.ended_at).min()
+}
+
+fn failed_run(run: &Run) -> Alert {
+    let Run { job, number, state, reason, .. } = run;
+    Alert::new("JobRunFailed", Severity::Warning, job)
+        .summary(format!("Run {number} of job {job} has ended as {}: {reason}.", state.as_str()))
+        .advice(format!(
+            "The next successful run resolves this. Check the log: `gantry job logs {job} {number}`"
+        ))
+        .since(run.ended_at)
+}
+
+/// Returns the alert for a service in one of Swarm's job modes with a task that has failed and is not restarted.
+fn failed_job_service(state: &State, service: &Service) -> Option<Alert> {
+    if !service.spec.mode.is_job() {
+        return None;
+    }
+    let task = latest_tasks(state, service).into_iter().find(|task| {
+        matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+            && task.desired_state == TaskState::Shutdown
+            && is_up_to_date(service, task)
+    })?;
+    let name = &service.spec.name;
+    let summary = format!("Job {name} has failed: {}.", task.status.err.trim_end_matches('.'));
+    let advice = format!("Update or remove it. Check its logs: `gantry service logs --tail 50 {name}`");
+    Some(
+        Alert::new("JobRunFailed", Severity::Warning, name)
+            .summary(summary)
+            .advice(advice)
+            .since(task.ended_at),
+    )
 }
 
 /// The worst that is wrong with a service.
@@ -231,6 +274,7 @@ fn service_alert(
     let found = [
         update(service, &reason, now),
         loops.alert(state, service, rules.limits.task_fails),
+        failed_job_service(state, service),
         missing(state, service, status, &reason, rules.limits.tasks_missing),
     ];
     found.into_iter().flatten().find(|alert| rules.has(&alert.rule))
@@ -278,9 +322,8 @@ fn missing(
     timeout: u64,
 ) -> Option<Alert> {
     let name = &service.spec.name;
-    let replicas = service.replicas()?;
-    let (running, replicas) = (status.running_tasks, replicas - status.finished_tasks);
-    if running >= replicas {
+    let (running, replicas) = (status.running_tasks, status.desired_tasks - status.finished_tasks);
+    if service.spec.mode.is_job() || running >= replicas {
         return None;
     }
     let severity = if running == 0 { Severity::Critical } else { Severity::Warning };

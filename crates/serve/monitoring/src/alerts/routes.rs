@@ -14,6 +14,7 @@ const PENDING_SECS: u64 = 30;
 pub struct InvalidRoutes {
     services: Vec<HttpIngressService>,
     alerts: Vec<Alert>,
+    secure_hosts: Vec<(String, Vec<String>)>,
 }
 
 impl InvalidRoutes {
@@ -24,9 +25,18 @@ impl InvalidRoutes {
         if services != self.services {
             let named = NamedMiddlewares::from_services(services.iter());
             self.alerts = services.iter().filter_map(|service| alert(service, &named)).collect();
+            let hosts =
+                |service: &HttpIngressService| labels::secure_hosts(&service.name, service.labels.clone());
+            self.secure_hosts =
+                services.iter().map(|service| (service.name.clone(), hosts(service))).collect();
             self.services = services;
         }
         self.alerts.clone()
+    }
+
+    /// Returns the names of the services at the last evaluation, each with the hosts that it serves over TLS.
+    pub fn secure_hosts(&self) -> &[(String, Vec<String>)] {
+        &self.secure_hosts
     }
 }
 

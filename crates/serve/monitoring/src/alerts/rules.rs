@@ -14,16 +14,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The built-in rules.
-const BUILT_IN: [&str; 27] = [
+const BUILT_IN: &[&str] = &[
     "NoLeader",
     "ManagerLost",
     "NodeDown",
+    "NodeRebooted",
     "PathBroken",
     "TasksMissing",
     "TaskFails",
     "UpdateFailed",
     "UpdateTakenBack",
     "JobFails",
+    "JobRunFailed",
     "JobStuck",
     "JobLate",
     "JobTraceFails",
@@ -39,6 +41,7 @@ const BUILT_IN: [&str; 27] = [
     "ControllerFails",
     "InvalidResource",
     "InvalidRoute",
+    "HttpErrors",
     "VolumeUnavailable",
     "VolumeDuplicated",
     INVALID_RULES_ALERT,
@@ -74,6 +77,8 @@ pub struct Limits {
     pub task_fails: usize,
     /// Starts by the restart policy.
     pub container_fails: u64,
+    /// Percent of the requests to a service that fail with a 5xx status.
+    pub http_errors: u64,
 }
 
 impl Default for Limits {
@@ -84,6 +89,7 @@ impl Default for Limits {
             tasks_missing: 30,
             task_fails: 3,
             container_fails: 3,
+            http_errors: 10,
         }
     }
 }

@@ -1,0 +1,115 @@
+//! Alerts for services whose requests through this node's reverse proxy fail with a 5xx status.
+
+use super::{Alert, Severity};
+use crate::Monitor;
+use gantry_model::id::ServiceId;
+use gantry_router::protocol::Metrics;
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+/// How many evaluations count. They span a minute.
+const WINDOW_SAMPLES: usize = 12;
+/// After this many evaluations without an error, and with enough requests, the service has recovered.
+const RECOVERY_SAMPLES: usize = 3;
+/// Fewer requests say nothing about a rate.
+const MIN_REQUESTS: u64 = 10;
+/// From this share of errors on, the alert is critical.
+const CRITICAL_PERCENT: u64 = 50;
+
+/// The recent responses of each service.
+#[derive(Debug, Default)]
+pub struct HttpErrors(HashMap<ServiceId, Samples>);
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Counts {
+    requests: u64,
+    errors: u64,
+}
+
+#[derive(Debug)]
+struct Samples {
+    /// The router's counters at the last evaluation.
+    total: Counts,
+    /// Their increases, the newest first.
+    recent: VecDeque<Counts>,
+}
+
+impl HttpErrors {
+    /// Reads the router's counters, and returns the alerts for services with at least `limit` percent of errors.
+    pub async fn evaluate(&mut self, monitor: &Monitor, limit: u64) -> Vec<Alert> {
+        let ingress = Arc::clone(&monitor.http_ingress);
+        self.observe(gantry_task::spawn_blocking(move || ingress.metrics()).await.unwrap_or_default());
+        self.0
+            .iter()
+            .filter_map(|(id, samples)| samples.alert(&monitor.http_ingress.name_of(id)?, limit))
+            .collect()
+    }
+
+    fn observe(&mut self, metrics: Vec<Metrics>) {
+        let mut known = std::mem::take(&mut self.0);
+        for Metrics { service, answers, .. } in metrics {
+            let total = Counts { requests: answers.iter().sum(), errors: answers[4] };
+            // The router outlives the daemon, so the first counters may be of any age.
+            let Samples { total: before, mut recent } =
+                known.remove(&service).unwrap_or(Samples { total, recent: VecDeque::new() });
+            // A restarted router counts from zero.
+            let before = if total.requests < before.requests { Counts::default() } else { before };
+            recent.push_front(Counts {
+                requests: total.requests - before.requests,
+                errors: total.errors.saturating_sub(before.errors),
+            });
+            recent.truncate(WINDOW_SAMPLES);
+            self.0.insert(service, Samples { total, recent });
+        }
+    }
+}
+
+impl Samples {
+    fn alert(&self, name: &str, limit: u64) -> Option<Alert> {
+        let requests: u64 = self.recent.iter().map(|counts| counts.requests).sum();
+        let errors: u64 = self.recent.iter().map(|counts| counts.errors).sum();
+        let clean = self.recent.iter().position(|counts| counts.errors > 0)?;
+        let successes: u64 = self.recent.iter().take(clean).map(|counts| counts.requests).sum();
+        let has_recovered = clean >= RECOVERY_SAMPLES && successes >= MIN_REQUESTS;
+        if requests < MIN_REQUESTS || has_recovered {
+            return None;
+        }
+        let percent = errors * 100 / requests;
+        let severity = if percent >= CRITICAL_PERCENT { Severity::Critical } else { Severity::Warning };
+        (percent >= limit).then(|| {
+            let summary = format!("{errors} of {requests} requests to service {name} failed with a 5xx status in the last minute.");
+            let advice = format!("Check its logs: `gantry service logs --tail 50 {name}`");
+            Alert::new("HttpErrors", severity, name).summary(summary).advice(advice)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Takes the router's counters of successes and errors at each evaluation.
+    fn severity(counters: &[(u64, u64)]) -> Option<Severity> {
+        let mut all = HttpErrors::default();
+        for &(successes, errors) in counters {
+            all.observe(vec![Metrics { answers: [0, successes, 0, 0, errors], ..Metrics::default() }]);
+        }
+        all.0[&ServiceId::default()].alert("web", 10).map(|alert| alert.severity)
+    }
+
+    #[test]
+    fn an_error_rate_needs_enough_recent_requests() {
+        assert_eq!(severity(&[(0, 500), (0, 509)]), None);
+        assert_eq!(severity(&[(0, 0), (95, 5)]), None);
+        assert_eq!(severity(&[(0, 0), (90, 10)]), Some(Severity::Warning));
+        assert_eq!(severity(&[(900, 0), (0, 10)]), Some(Severity::Critical), "the router has restarted");
+    }
+
+    #[test]
+    fn an_error_rate_ends_with_successes_or_after_a_minute() {
+        let after = |more: &[(u64, u64)]| severity(&[&[(0, 0), (0, 100)][..], more].concat());
+        assert_eq!(after(&[(0, 100); 11]), Some(Severity::Critical));
+        assert_eq!(after(&[(0, 100); 12]), None);
+        assert_eq!(after(&[(10, 100); 3]), None);
+    }
+}

@@ -1,0 +1,69 @@
+//! The alert for a node that has rebooted.
+
+use super::{Alert, Severity};
+use crate::Monitor;
+use gantry_engine::Event;
+use jiff::{SignedDuration, Timestamp};
+use std::fs;
+use std::path::Path;
+
+const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
+/// How long the alert lasts. A monitoring system that checks every five minutes must not miss it.
+const WINDOW: SignedDuration = SignedDuration::from_mins(10);
+
+/// Returns when a daemon first started after the last reboot, if that followed a boot in which a daemon ran.
+pub fn detect(monitor: &Monitor) -> Option<Timestamp> {
+    let (boot_id, now) = (fs::read_to_string(BOOT_ID_PATH).ok()?, Timestamp::now());
+    let rebooted_at = record(&monitor.settings.data_root.join("boot-id"), boot_id.trim(), now);
+    if rebooted_at == Some(now) {
+        monitor.engine.publish(Event::local("daemon", "reboot", &monitor.name).with("name", &monitor.name));
+    }
+    rebooted_at
+}
+
+/// The file has the boot id and, after a reboot, the time at which that was noticed.
+fn record(file: &Path, boot_id: &str, now: Timestamp) -> Option<Timestamp> {
+    let stored = fs::read_to_string(file).unwrap_or_default();
+    let mut words = stored.split_whitespace();
+    let (text, rebooted_at) = match words.next() {
+        Some(id) if id == boot_id => return words.next()?.parse().ok(),
+        Some(_) => (format!("{boot_id} {now}\n"), Some(now)),
+        None => (format!("{boot_id}\n"), None),
+    };
+    if let Err(error) = fs::write(file, text) {
+        tracing::warn!(%error, "write {}; the next reboot may raise no alert", file.display());
+    }
+    rebooted_at
+}
+
+/// Returns the alert for a recent reboot.
+pub fn alert(node: &str, rebooted_at: Option<Timestamp>, now: Timestamp) -> Option<Alert> {
+    let since = rebooted_at.filter(|time| now.duration_since(*time).abs() < WINDOW)?;
+    let summary = format!("Node {node} has rebooted, which stopped its containers.");
+    let advice = format!(
+        "If that was not planned, read the end of the previous boot's log on {node}: `journalctl -b -1 -e`"
+    );
+    Some(
+        Alert::new("NodeRebooted", Severity::Warning, node)
+            .summary(summary)
+            .advice(advice)
+            .since(Some(since)),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_boot_id_raises_an_alert_that_outlasts_a_daemon_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |second: i64| Timestamp::from_second(second).unwrap();
+        let start = |boot_id: &str, second: i64| {
+            let rebooted_at = record(&dir.path().join("boot-id"), boot_id, at(second));
+            alert("node1", rebooted_at, at(second)).map(|alert| alert.since)
+        };
+        assert_eq!([start("a", 0), start("a", 10)], [None, None]);
+        assert_eq!([start("b", 20), start("b", 30), start("b", 620)], [Some(at(20)), Some(at(20)), None]);
+    }
+}
