@@ -196,7 +196,6 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "http-client",
             "http-server",
             "auth",
-            "monitoring",
         ],
     ),
     (

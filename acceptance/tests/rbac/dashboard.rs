@@ -124,7 +124,7 @@ fn the_dashboard_shows_live_what_may_be_read_now(site: &Fixture) {
         WebClient::new(site, 1, "127.0.1.2").session(&json!({"User": "paula", "Password": PASSWORD}));
     let mut live = LiveStream::open(site, &session);
     let first = live.next().expect("a picture");
-    has(&first, &["of-a", r#""User":"paula""#, r#""Alerts":[]"#, "read,kind=system"]);
+    has(&first, &["of-a", r#""User":"paula""#, "read,kind=system"]);
     assert!(!first.contains(&other), "{first}");
     site.cli(1).ok("user update paula --grant-add viewer,label=team=b");
     live.until("of-b");

@@ -82,8 +82,6 @@ pub struct Dashboard {
     pub cluster: gantry_cluster::Cluster,
     /// Authenticates users.
     pub authorizer: Arc<gantry_auth::Authorizer>,
-    /// Provides the alerts.
-    pub monitor: Arc<gantry_monitoring::Monitor>,
     /// Login links and sessions.
     pub access: Access,
 }

@@ -67,7 +67,6 @@ struct SentState {
     /// The object's id, and a hash of its row.
     rows: HashMap<String, u64>,
     here: u64,
-    alerts: u64,
 }
 
 /// One message.
@@ -76,8 +75,6 @@ struct SentState {
 struct Change {
     #[serde(skip_serializing_if = "Option::is_none")]
     here: Option<Box<RawValue>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    alerts: Option<Box<RawValue>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     nodes: Vec<Box<RawValue>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -91,10 +88,7 @@ struct Change {
 impl Change {
     fn is_empty(&self) -> bool {
         let lists = [&self.nodes, &self.services, &self.tasks];
-        self.here.is_none()
-            && self.alerts.is_none()
-            && self.gone.is_empty()
-            && lists.iter().all(|list| list.is_empty())
+        self.here.is_none() && self.gone.is_empty() && lists.iter().all(|list| list.is_empty())
     }
 }
 
@@ -119,16 +113,6 @@ impl SentState {
         let mark = hash(&here);
         if std::mem::replace(&mut self.here, mark) != mark {
             change.here = Some(here);
-        }
-        // Nothing is known before the first look.
-        let alerts =
-            if principal.may(&system()) { dashboard.monitor.alerts.known() } else { Some(Vec::new()) };
-        if let Some(alerts) = alerts {
-            let alerts = raw(&alerts);
-            let mark = hash(&alerts);
-            if std::mem::replace(&mut self.alerts, mark) != mark {
-                change.alerts = Some(alerts);
-            }
         }
         let mut seen = HashMap::with_capacity(self.rows.len());
         let mut tell = |id: &str, row: Box<RawValue>, list: &mut Vec<Box<RawValue>>| {

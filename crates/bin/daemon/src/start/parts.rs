@@ -59,7 +59,7 @@ pub(super) async fn open(
     let collector = node.collector(&cluster, &builds);
     let faults = node.fault_agent(&cluster);
     let monitor = node.monitor(&collector, &faults, registry.clone());
-    let dashboard = node.open_dashboard(&authorizer, &monitor)?;
+    let dashboard = node.open_dashboard(&authorizer, &cluster)?;
     let migrations = node.migrations(&cluster);
     migrations.resume();
     let Node { id, name, host, images, networks, engine, puller, .. } = node;
@@ -238,7 +238,7 @@ impl<'s> Node<'s> {
     fn open_dashboard(
         &self,
         authorizer: &Arc<Authorizer>,
-        monitor: &Arc<Monitor>,
+        cluster: &Cluster,
     ) -> Result<Arc<Dashboard>, StartError> {
         let settings = self.settings;
         Ok(Arc::new(Dashboard {
@@ -250,9 +250,8 @@ impl<'s> Node<'s> {
                 settings::Host::Tcp(_) => None,
             }),
             clients: self.clients.clone(),
-            cluster: monitor.cluster.clone(),
+            cluster: cluster.clone(),
             authorizer: Arc::clone(authorizer),
-            monitor: Arc::clone(monitor),
             access: Access::open(&settings.data_root, &settings.dashboard)?,
         }))
     }

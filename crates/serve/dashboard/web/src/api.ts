@@ -70,7 +70,7 @@ addEventListener("hashchange", () => refused.clear());
 
 /** A JSON document from a node's API. */
 export async function get(node: string, path: string, signal?: AbortSignal): Promise<Json> {
-  if (noSystem.peek() && /^\/(system\/df|gantry\/(alerts|history|connections))/.test(path)) throw new Refusal(403, noSystem.peek());
+  if (noSystem.peek() && /^\/(system\/df|gantry\/(status|history|connections))/.test(path)) throw new Refusal(403, noSystem.peek());
   const address = at(node, path);
   if (refused.has(address)) throw refused.get(address);
   const answer = await ask(address, { signal }).catch((reason) => {

@@ -63,19 +63,14 @@ export interface Task {
   ContainerID?: string;
 }
 
-export interface Alert extends schema.Alert {
-  /** The way to the node that has told it. */
-  way?: string;
-}
-
 export const here = signal<Here | undefined>(undefined);
 export const nodes = signal<ReadonlyMap<string, Node>>(new Map());
 export const services = signal<ReadonlyMap<string, Service>>(new Map());
 export const tasks = signal<ReadonlyMap<string, Task>>(new Map());
-const alertsHere = signal<readonly Alert[] | undefined>(undefined);
-const alertsElsewhere = signal<readonly Alert[]>([]);
-/** What needs attention; undefined until the manager has looked. */
-export const alerts = computed(() => alertsHere.value && [...alertsHere.value, ...alertsElsewhere.value]);
+/** The report that `gantry status` prints; undefined until it has arrived, and for users who may not read it. */
+export const status = signal<schema.StatusReport | undefined>(undefined);
+/** The alerts that are not silenced. */
+export const firing = computed(() => status.value?.Alerts.filter((alert) => !alert.SilencedBy) ?? []);
 /** Since when the manager doesn't answer. */
 export const silentSince = signal<number | undefined>(undefined);
 
@@ -140,7 +135,6 @@ interface Change {
   Nodes?: Node[];
   Services?: Service[];
   Tasks?: Task[];
-  Alerts?: Alert[];
   Gone?: string[];
 }
 
@@ -176,7 +170,6 @@ export function follow(): void {
     if (isFirst) {
       // This may be another daemon than before.
       nodes.value = services.value = tasks.value = new Map();
-      alertsHere.value = undefined;
       isFirst = false;
       silentSince.value = undefined;
     }
@@ -189,7 +182,6 @@ export function follow(): void {
       here.value = change.Here;
       noSystem.value = change.Here.NoSystem ?? "";
     }
-    if (change.Alerts) alertsHere.value = change.Alerts;
     nodes.value = changed(nodes.value, change.Nodes, gone);
     services.value = changed(services.value, change.Services, gone);
     tasks.value = changed(tasks.value, change.Tasks, gone);
@@ -209,12 +201,11 @@ async function again(): Promise<void> {
   follow();
 }
 
-/** Asks the other nodes what is wrong with them, again and again. Those that don't answer are an alert of the manager's. */
-export async function lookElsewhere(signal: AbortSignal): Promise<void> {
-  const others = reachable.value.filter(({ way }) => way !== "here");
-  const answers = await Promise.allSettled(others.map(async ({ way }) => {
-    const all = await read(way, "ListAlerts", {}, signal);
-    return all.filter((alert) => !alert.IsOfCluster).map((alert) => ({ ...alert, way }));
-  }));
-  if (!signal.aborted) alertsElsewhere.value = answers.flatMap((answer) => (answer.status === "fulfilled" ? answer.value : []));
+/** Reads the status. Without a response it is unknown, as for `gantry status`. */
+export async function refreshStatus(signal?: AbortSignal): Promise<void> {
+  if (!here.value || noSystem.value) return void (status.value = undefined);
+  const report = await read("here", "GetStatus", {}, AbortSignal.timeout(15_000)).catch((reason: Error): schema.StatusReport => (
+    { Status: "unknown", Alerts: [], Unknown: [`the status could not be read: ${reason.message}`], Cluster: null, IsWorker: false }
+  ));
+  if (!signal?.aborted) status.value = report;
 }

@@ -4,7 +4,7 @@ import { signal } from "@preact/signals";
 import { render, type ComponentChild } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { ask, comeBack, enter, goOnAt, HANDOVER, isIn, leave, takeOver, visit } from "./api";
-import { alerts, follow, here, lookElsewhere, nodes, reachable, silentSince } from "./live";
+import { firing, follow, here, nodes, refreshStatus, silentSince } from "./live";
 import { ApplicationPage, Applications } from "./pages/applications";
 import { Containers, ContainerPage } from "./pages/containers";
 import { Deploy } from "./pages/deploy";
@@ -83,7 +83,7 @@ function Silence({ since }: { since: number }) {
 
 function Frame() {
   useEffect(follow, []);
-  usePolled(lookElsewhere, 30_000, reachable.value.map(({ way }) => way).join());
+  usePolled(refreshStatus, 5_000, here.value);
   const [kind = ""] = route.value;
   const section = WITHIN[kind] ?? kind;
   // On a telephone, the menu is there only when somebody wants it.
@@ -103,7 +103,7 @@ function Frame() {
           {PAGES.map(([name, title]) => (
             <li key={name}>
               <a href={to(name)} aria-current={name === section ? "page" : undefined}>
-                {title}{name === "" && (alerts.value?.length ?? 0) > 0 && <span class="count" title="Things that need attention">{alerts.value?.length}</span>}
+                {title}{name === "" && firing.value.length > 0 && <span class="count" title="Things that need attention">{firing.value.length}</span>}
               </a>
             </li>
           ))}

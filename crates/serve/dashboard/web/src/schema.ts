@@ -137,7 +137,7 @@ export interface Operations {
 
 export type AccessReview = { Allowed: boolean; Reason: string; };
 export type ActiveInjections = { Injections: Array<Injection>; Warnings: Array<string>; };
-export type Alert = { About: string; Advice: string; IsOfCluster?: boolean; Node?: string; Rule: string; Severity: Severity; Since: string; Summary: string; };
+export type Alert = { About: string; Advice: string; IsOfCluster?: boolean; Node?: string; Rule: string; Severity: Severity; SilencedBy?: Array<string>; Since: string; Summary: string; };
 export type AppArmor = { Mode?: string; };
 export type AppArmorInput = { Mode?: string; };
 export type ApplicationInput = { Deadline?: string | null; PortMoves?: PortMovesInput; RemovableConfigs?: Array<string>; RemovableSecrets?: Array<string>; RemoveFirst?: Array<string>; RemoveLast?: Array<string>; SecretKey?: SecretKeyInput; Services?: Record<string, ComponentInput>; Submitter?: string | null; Trace?: string; };
@@ -261,6 +261,7 @@ export type NetworkQosInput = { Inward?: BandwidthInput; Outward?: BandwidthInpu
 export type NodePlatform = { Architecture: string; OS: string; };
 export type NodePlatformInput = { Architecture?: string; OS?: string; };
 export type Origin = { Claims: Array<string>; Provider: string; Subject: string; };
+export type OverallStatus = "ok" | "warning" | "critical" | "unknown";
 export type Overlap = "allow" | "skip" | "queue" | "replace";
 export type Placement = { Constraints?: Array<string>; MaxReplicas?: number; Platforms?: Array<NodePlatform>; Preferences?: Array<PlacementPreference>; };
 export type PlacementInput = { Constraints?: Array<string>; MaxReplicas?: number; Platforms?: Array<NodePlatformInput>; Preferences?: Array<PlacementPreferenceInput>; };
@@ -331,7 +332,7 @@ export type SocketView = { CreatedAt?: string | null; HasPassword?: boolean | nu
 export type SpreadOver = { SpreadDescriptor: string; };
 export type SpreadOverInput = { SpreadDescriptor?: string; };
 export type Stage = "release_ports" | "acquire_ports" | "services";
-export type StatusReport = { Alerts: Array<Alert>; Cluster: ClusterSummary | null; IsWorker: boolean; Unknown: Array<string>; };
+export type StatusReport = { Alerts: Array<Alert>; Cluster: ClusterSummary | null; IsWorker: boolean; Status: OverallStatus; Unknown: Array<string>; };
 export type StoreInfo = { Generation: number; Managers: Array<ManagerInfo>; Prefix: string; URL: string; };
 export type Subnet = string;
 export type TaskResources = { GenericResources?: Array<GenericResource>; MemoryBytes?: number; NanoCPUs?: number; Pids?: number; };

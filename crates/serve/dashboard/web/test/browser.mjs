@@ -293,6 +293,11 @@ const CASES = {
     await page.getByRole("img", { name: /broken path/ }).waitFor({ timeout: LONG });
     await see(page, /node[23].*node[23].*4789/);
     check((await page.locator(".paths line.broken").count()) === 1, "the map doesn't show one broken path");
+    const broken = page.locator(".alerts li").filter({ hasText: "Container broken keeps failing" });
+    await broken.getByRole("button", { name: "Silence" }).click();
+    await see(page, "gantry alert silence ContainerFails/broken --duration 1h");
+    await page.getByRole("dialog").getByRole("button", { name: "Silence" }).click();
+    await broken.getByText("Silenced by").waitFor({ timeout: LONG });
     await inspect(page, "alerts");
     await follow(page, "Look at broken", "broken");
 

@@ -1,24 +1,25 @@
 // The first page: what is wrong and why, the nodes with their tasks, and the paths between them.
 
 import { useRef } from "preact/hooks";
-import { noSystem } from "../api";
+import { act, noSystem } from "../api";
 import { Curves, ofNode } from "../chart";
 import { useFlights } from "../flights";
 import { Load, useLoads } from "../load";
-import { alerts, count, here, nodes, services, stateOf, tasksByNode, type Alert, type Node, type Task } from "../live";
+import { firing, here, nodes, refreshStatus, services, stateOf, status, tasksByNode, wayTo, type Node, type Task } from "../live";
 import { to } from "../route";
-import { Card, Command, Page, State } from "../ui";
-import { ago, image, many } from "../words";
+import type { Alert } from "../schema";
+import { ask, Card, Command, Page, State, Trouble } from "../ui";
+import { ago, image, many, quoted } from "../words";
 import { ContainerList } from "./containers";
 
 export function Overview() {
   const all = [...services.value.values()];
   const ready = [...nodes.value.values()].filter((node) => node.State === "ready");
   const applications = new Set(all.map((service) => service.Application).filter(Boolean));
-  const short = all.filter((service) => count(service).running + count(service).done < count(service).wanted);
+  const cluster = status.value?.Cluster;
   const tiles: [string, string, string, boolean][] = [
     ["Nodes", `${ready.length} of ${nodes.value.size}`, to("nodes"), ready.length < nodes.value.size],
-    ["Services", `${all.length - short.length} of ${all.length}`, to("services"), short.length > 0],
+    ["Services", cluster ? `${cluster.CompleteServices} of ${cluster.Services}` : String(all.length), to("services"), !!cluster && cluster.CompleteServices < cluster.Services],
     ["Applications", String(applications.size), to("applications"), false],
   ];
   return (
@@ -49,16 +50,32 @@ function OneMachine({ name }: { name: string }) {
 }
 
 function Alerts() {
-  const all = alerts.value;
+  const report = status.value;
   if (noSystem.value) return <Card title="Alerts are not shown"><p class="quiet">{noSystem.value}</p></Card>;
-  if (!all) return <Card title="Looking around…"><p class="quiet">The manager has just started.</p></Card>;
+  if (!report) return <Card title="Alerts"><p class="quiet">Loading…</p></Card>;
+  const attention = `${many(firing.value.length, "thing needs", "things need")} attention`;
+  const title = { ok: report.IsWorker ? "No alerts on this worker" : "All is well", unknown: "Status unknown", warning: attention, critical: attention }[report.Status];
   return (
-    <Card title={all.length === 0 ? "All is well" : `${many(all.length, "thing needs", "things need")} attention`}>
-      {all.length === 0 ? <p class="quiet">Nodes, services and disks are as they should be.</p> : (
-        <ul class="alerts">{all.map((alert) => <Alarm key={`${alert.Rule} ${alert.About} ${alert.way}`} alert={alert} />)}</ul>
-      )}
+    <Card title={title}>
+      {report.Unknown.map((reason) => <Trouble key={reason} text={reason} />)}
+      {report.IsWorker && <p class="quiet">Ask a manager about the cluster.</p>}
+      {report.Alerts.length > 0
+        ? <ul class="alerts">{report.Alerts.map((alert) => <Alarm key={`${alert.Rule} ${alert.About} ${alert.Node}`} alert={alert} />)}</ul>
+        : report.Status === "ok" && !report.IsWorker && <p class="quiet">Nodes, services and disks are as they should be.</p>}
     </Card>
   );
+}
+
+function askToSilence(alert: Alert): void {
+  const matcher = `${alert.Rule}/${alert.About}`;
+  const run = async (hours: string) => {
+    const name = Array.from(crypto.getRandomValues(new Uint8Array(6)), (byte) => byte.toString(16).padStart(2, "0")).join("");
+    // A single machine needs a store for the silence. If it has one, this is refused.
+    if (here.value?.Swarm === "inactive") await act("here", "/swarm/init", { GantryAlone: true }).catch(() => {});
+    await act("here", `/gantry/resources/silence/${name}`, { Spec: { Matcher: matcher, EndsAt: new Date(Date.now() + Number(hours) * 3_600_000) } }, "PUT");
+    await refreshStatus();
+  };
+  ask({ title: `Silence ${matcher}`, verb: "Silence", input: { label: "Hours", value: "1", type: "number", min: 1 }, command: (hours) => `gantry alert silence ${quoted(matcher)} --duration ${hours}h`, run });
 }
 
 function Alarm({ alert }: { alert: Alert }) {
@@ -66,13 +83,15 @@ function Alarm({ alert }: { alert: Alert }) {
   const [, advice = "", command] = /^(.*?)(?:`([^`]+)`)?$/s.exec(alert.Advice) ?? [];
   const service = [...services.value.values()].find((service) => service.Name === alert.About);
   const node = [...nodes.value.values()].find((node) => node.Name === alert.About);
-  const container = alert.Rule.startsWith("Container") && to("containers", alert.way ?? "here", alert.About);
+  const origin = [...nodes.value.values()].find((node) => node.Name === alert.Node);
+  const container = alert.Rule.startsWith("Container") && to("containers", wayTo(origin?.ID), alert.About);
   const link = service ? to("services", service.ID) : node ? to("nodes", node.ID) : container;
   return (
-    <li class={alert.Severity}>
+    <li class={alert.SilencedBy ? "silenced" : alert.Severity}>
       <p><strong>{alert.Summary}</strong> <span class="quiet">{ago(alert.Since)}</span> {link && <a href={link}>Look at {alert.About}</a>}</p>
       <p>{advice}</p>
       {command && <Command text={command} />}
+      <p>{alert.SilencedBy ? <>Silenced by <a href={to("resources")}>{alert.SilencedBy.join(", ")}</a></> : <button type="button" class="small" onClick={() => askToSilence(alert)}>Silence</button>}</p>
     </li>
   );
 }
