@@ -89,6 +89,8 @@ fn waits(nodes: &Nodes) {
         nodes.cli(1).ok("volume ls --cluster --format {{.Name}}:{{.Node}}:{{.NodeStatus}}"),
         format!("data:{host}:drain")
     );
+    let listed = nodes.docker(1).get("gantry/volumes").expect("the bound volumes").to_string();
+    assert!(listed.contains(r#""Services":["db"]"#) && listed.contains("which is drained"), "{listed}");
     wait::until("status names the service", WAIT_TIMEOUT, || {
         let status = nodes.cli(1).try_run(["status"]);
         wait::that(status.code == 2 && status.out.contains("Service db waits for its data"), status.out)

@@ -3,6 +3,7 @@
 mod alerts;
 mod applications;
 mod auth;
+mod bound_volumes;
 mod build;
 mod configs;
 mod connections;
@@ -113,6 +114,7 @@ fn table() -> Routes {
         .merge(jobs::routes())
         .merge(qos_classes::routes())
         .merge(resources::routes())
+        .merge(bound_volumes::routes())
         .merge(quotas::routes())
         .merge(maintenance::routes())
         .merge(schedulers::routes())

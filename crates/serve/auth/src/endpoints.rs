@@ -166,6 +166,7 @@ const TABLE: &[(&str, Requirement)] = &[
         "GET /metrics /system/df /gantry/alerts /gantry/status /gantry/history /gantry/connections /gantry/gc",
         All(Read, Kind::System),
     ),
+    ("GET /gantry/volumes", All(Read, Kind::System)),
     ("POST /gantry/gc", All(Delete, Kind::System)),
     ("GET /gantry/registry", All(Read, Kind::Repository)),
     ("POST /gantry/registry/prune", All(Delete, Kind::Repository)),

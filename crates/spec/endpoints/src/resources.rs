@@ -1,7 +1,8 @@
-//! Resources of any kind, and views of quotas, QoS classes and maintenance windows (docs/resources.md).
+//! Resources of any kind, and views of quotas, QoS classes, maintenance windows and volumes (docs/resources.md).
 
 use crate::content::{Empty, Json};
 use gantry_api::filters::Filters;
+use gantry_model::id::NodeId;
 use gantry_model::node::WindowView;
 use gantry_model::qos_class::QosClassSpec;
 use gantry_model::team::QuotaStatus;
@@ -120,6 +121,24 @@ endpoints! {
         /// The name of the window.
         name: String,
     } -> 204 Empty;
+
+    /// Lists the volumes that are bound to nodes, with the services that use them.
+    ListBoundVolumes: GET "/gantry/volumes" {} -> 200 Json<Vec<BoundVolume>>;
+}
+
+/// A volume resource with its users.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct BoundVolume {
+    /// The name of the resource.
+    pub name: String,
+    /// The node that has the data.
+    #[serde(rename = "NodeID")]
+    pub node_id: NodeId,
+    /// The names of the services and jobs that use it.
+    pub services: Vec<String>,
+    /// Why one of them waits for its data; empty if none does.
+    pub waiting_reason: String,
 }
 
 /// The settings of a quota, a QoS class or a maintenance window.

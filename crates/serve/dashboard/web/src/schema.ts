@@ -65,6 +65,7 @@ export const PATHS = {
   ListTokens: "/gantry/tokens",
   ListUsers: "/gantry/users",
   InspectUser: "/gantry/users/{name}",
+  ListBoundVolumes: "/gantry/volumes",
   GetIdentity: "/gantry/whoami",
 };
 
@@ -132,6 +133,7 @@ export interface Operations {
   ListTokens: { parameters: { user?: string; }; response: Array<TokenView> };
   ListUsers: { parameters: {  }; response: Array<UserView> };
   InspectUser: { parameters: { name: string; }; response: UserView };
+  ListBoundVolumes: { parameters: {  }; response: Array<BoundVolume> };
   GetIdentity: { parameters: {  }; response: Whoami };
 }
 
@@ -155,6 +157,7 @@ export type BandwidthInput = { Limit?: number; Promised?: number; };
 export type BindOptions = { CreateMountpoint?: boolean; NonRecursive?: boolean; Propagation?: string; ReadOnlyForceRecursive?: boolean; ReadOnlyNonRecursive?: boolean; };
 export type BindOptionsInput = { CreateMountpoint?: boolean; NonRecursive?: boolean; Propagation?: string; ReadOnlyForceRecursive?: boolean; ReadOnlyNonRecursive?: boolean; };
 export type BlobUsage = { Blobs: number; Size: number; };
+export type BoundVolume = { Name: string; NodeID: string; Services: Array<string>; WaitingReason: string; };
 export type Cause = "schedule" | "dependency" | "request";
 export type CertificateInput = { Server: string; };
 export type CertificateResource = { Kind: "certificate"; Metadata: Metadata; Spec: CertificateInput; Status: CertificateStatus | null; };

@@ -157,6 +157,7 @@ const CASES = {
     for (const name of PAGES) {
       await open(page, name);
       if (name === "Traffic") await see(page, "shop_worker calls shop_web");
+      if (name === "Volumes") await cell(page, "volumes of services", "shop_data");
       if (name === "Overview") {
         await see(page, "All is well");
         // Nodes look at themselves every ten seconds.

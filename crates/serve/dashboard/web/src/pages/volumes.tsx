@@ -1,14 +1,15 @@
 // Volumes: the list, and each with its size and who mounts it.
 
-import { filters, get, noSystem, type Json } from "../api";
+import { filters, get, noSystem, read, type Json } from "../api";
 import { Curves, ofVolume } from "../chart";
 import { ContainerLink, NodeLink, Remove, useEverywhere } from "../everywhere";
-import { lost } from "../live";
+import { lost, nodes } from "../live";
 import { to } from "../route";
 import { Fixed, settings } from "../specification";
 import { Card, Facts, List, Page, State, Trouble, usePolled } from "../ui";
 import { ago, bytes, many } from "../words";
 import { Happened, isAbout } from "./events";
+import { NodeState } from "./overview";
 
 export function Volumes() {
   const [answer, error, again] = useEverywhere(noSystem.value ? "/volumes" : "/system/df?type=volume", 20_000);
@@ -26,7 +27,27 @@ export function Volumes() {
       <Card title={rows ? many(rows.length, "volume") : "Volumes"}>
         <List label="volumes" none="No volumes." head={["Name", "Size", "Used by", "Node", "Action"]} rows={rows} />
       </Card>
+      {!noSystem.value && nodes.value.size > 0 && <BoundVolumes />}
     </Page>
+  );
+}
+
+/** The cluster's records of where the services' data is, also on nodes that are down. */
+function BoundVolumes() {
+  const [all, error] = usePolled((signal) => read("here", "ListBoundVolumes", {}, signal), 10_000);
+  const rows = all?.map((volume) => {
+    const node = nodes.value.get(volume.NodeID);
+    return {
+      key: volume.Name,
+      text: `${volume.Name} ${node?.Name ?? ""} ${volume.Services.join(" ")}`,
+      cells: [volume.Name, <NodeLink id={volume.NodeID} />, node ? <NodeState node={node} /> : <State state="removed" as="bad" />, volume.Services.join(", "), volume.WaitingReason],
+    };
+  });
+  return (
+    <Card title="Volumes of services">
+      <Trouble text={error} />
+      {(rows || !error) && <List label="volumes of services" none="No service has a volume." head={["Name", "Node", "Node status", "Services", "Waiting reason"]} rows={rows} />}
+    </Card>
   );
 }
 

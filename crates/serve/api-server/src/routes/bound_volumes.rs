@@ -1,0 +1,45 @@
+//! `GET /gantry/volumes`: the volumes that are bound to nodes, with their users.
+
+use super::settings::state;
+use crate::daemon::Shared;
+use crate::routing::Routes;
+use gantry_endpoints::resources::{BoundVolume, ListBoundVolumes};
+use gantry_http_server::ApiError;
+use gantry_model::task::PendingCause;
+use gantry_planner::kinds::Admission;
+use gantry_resources::volume::Volume;
+use std::collections::{BTreeSet, HashMap};
+
+/// The endpoints.
+pub(super) fn routes() -> Routes {
+    Routes::default().endpoint(list)
+}
+
+async fn list(daemon: Shared, _: ListBoundVolumes) -> Result<Vec<BoundVolume>, ApiError> {
+    let state = state(&daemon).await?;
+    let waiting = state.unplaced().filter(|task| task.status.pending_cause == Some(PendingCause::Volume));
+    let waiting: HashMap<&str, &str> =
+        waiting.map(|task| (task.service_name.as_str(), task.status.err.as_str())).collect();
+    let mut all = Vec::new();
+    for record in state.resources().all::<Volume>() {
+        let (name, node_id) = (&record.metadata.name, &record.spec.node_id);
+        let tasks = state.tasks_of_node(node_id).filter(|task| {
+            !task.status.state.is_terminal()
+                && task.volumes.iter().any(|volume| volume.name == Volume::name_of(name))
+        });
+        let mut services: BTreeSet<String> = tasks.map(|task| task.service_name.clone()).collect();
+        // This reads the specs of all services, so it is done only for volumes without a task.
+        if services.is_empty() {
+            services.extend(<Volume as Admission>::users(&state, name));
+        }
+        let reason = services.iter().find_map(|service| waiting.get(service.as_str()).copied());
+        all.push(BoundVolume {
+            name: name.clone(),
+            node_id: node_id.clone(),
+            waiting_reason: reason.unwrap_or_default().to_owned(),
+            services: services.into_iter().collect(),
+        });
+    }
+    all.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(all)
+}
