@@ -28,6 +28,7 @@ mod package;
 mod plugins;
 mod qos_classes;
 mod rbac;
+mod status;
 mod stores;
 mod teams;
 mod upgrade;
@@ -62,6 +63,7 @@ fn main() -> std::process::ExitCode {
     dashboard::register(&mut suite);
     plugins::register(&mut suite);
     rbac::register(&mut suite);
+    status::register(&mut suite);
     stores::register(&mut suite);
     docker_migration::register(&mut suite);
     teams::register(&mut suite);

@@ -7,7 +7,7 @@
 mod builds;
 mod cluster;
 mod containers;
-mod files;
+pub mod files;
 mod inventory;
 mod labeled_services;
 

@@ -42,8 +42,11 @@ fn answer(stream: &TcpStream) {
         }
         let body = if target.starts_with("/health") { "ok\n".to_owned() } else { about(stream) };
         let connection = if keep { "keep-alive" } else { "close" };
+        let fails =
+            std::env::var_os("FAIL_IF_EXISTS").is_some_and(|path| std::path::Path::new(&path).exists());
+        let status = if fails { "500 Internal Server Error" } else { "200 OK" };
         let head = format!(
-            "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: {connection}\r\n\r\n",
+            "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: {connection}\r\n\r\n",
             body.len()
         );
         let mut out = stream;

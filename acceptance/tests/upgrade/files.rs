@@ -88,7 +88,8 @@ impl Drop for DataDirMount {
     }
 }
 
-fn clear(dir: &Path) {
+/// Removes the contents of a directory.
+pub fn clear(dir: &Path) {
     let entries = std::fs::read_dir(dir).unwrap_or_else(|e| panic!("list {}: {e}", dir.display()));
     for path in entries.flatten().map(|entry| entry.path()) {
         let gone = if path.is_dir() && !path.is_symlink() {
