@@ -191,7 +191,7 @@ impl Alerts {
         alerts.sort_by_key(|alert| (alert.is_silenced(), alert.severity, alert.since));
     }
 
-    /// The same; `None` before the first look.
+    /// Like [`Alerts::current`], but `None` before the first evaluation.
     pub fn known(&self) -> Option<Vec<api::Alert>> {
         let is_evaluated = self.baseline.lock().is_some();
         is_evaluated.then(|| self.current())

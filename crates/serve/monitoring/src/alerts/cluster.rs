@@ -258,7 +258,7 @@ fn failed_job_service(state: &State, service: &Service) -> Option<Alert> {
     )
 }
 
-/// The worst that is wrong with a service.
+/// The worst that is wrong with a service. A past rollback is reported besides, so that it hides no present outage.
 fn service_alert(
     state: &State,
     service: &Service,
@@ -266,7 +266,7 @@ fn service_alert(
     loops: &CrashLoops,
     rules: &Rules,
     now: Timestamp,
-) -> Option<Alert> {
+) -> Vec<Alert> {
     // Nobody knows about a container whose node does not answer.
     let is_known = |task: &&Arc<Task>| task.status.state != TaskState::Running || serves(state, task);
     let tasks: Vec<&Arc<Task>> = state.tasks_of_service(&service.id).filter(is_known).collect();
@@ -277,7 +277,9 @@ fn service_alert(
         failed_job_service(state, service),
         missing(state, service, status, &reason, rules.limits.tasks_missing),
     ];
-    found.into_iter().flatten().find(|alert| rules.has(&alert.rule))
+    let mut found = found.into_iter().flatten().filter(|alert| rules.has(&alert.rule)).peekable();
+    let rollback = found.next_if(|alert| alert.rule == "UpdateTakenBack");
+    rollback.into_iter().chain(found.next()).collect()
 }
 
 fn update(service: &Service, reason: &str, now: Timestamp) -> Option<Alert> {
@@ -353,6 +355,26 @@ fn reason(tasks: &[&Arc<Task>]) -> String {
 mod tests {
     use super::*;
     use crate::alerts::routes::tests::with_services;
+
+    #[test]
+    fn only_an_automatic_rollback_raises_an_alert_and_it_hides_no_other() {
+        let (state, now) = (with_services(&[("web", &[])]), Timestamp::UNIX_EPOCH);
+        let mut web = Service::clone(state.service_named("web").unwrap());
+        web.update_status = Some(gantry_model::service::UpdateStatus {
+            state: UpdateState::RollbackCompleted,
+            started_at: None,
+            completed_at: Some(now.into()),
+            message: String::new(),
+        });
+        let rules = |web: &Service| {
+            let status = service_status(&state, web);
+            let alerts = service_alert(&state, web, &status, &CrashLoops::default(), &Rules::default(), now);
+            Vec::from_iter(alerts.into_iter().map(|alert| alert.rule))
+        };
+        assert_eq!(rules(&web), ["UpdateTakenBack", "TasksMissing"]);
+        web.previous_spec = Some(Box::new(web.spec.clone()));
+        assert_eq!(rules(&web), ["TasksMissing"]);
+    }
 
     #[test]
     fn stored_labels_that_do_not_parse_raise_an_alert() {
