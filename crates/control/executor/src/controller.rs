@@ -28,7 +28,6 @@ use gantry_telemetry::span::{self, SpanContext, step};
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use rustix::time::{ClockId, clock_gettime};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -413,10 +412,7 @@ impl Controller {
             }
             return match exit.error {
                 Some(error) if !error.is_empty() => Err(Failure::Recorded(error).into()),
-                // A program that ends cleanly at a shutdown has not finished its work.
-                _ if self.was_interrupted() || self.view().is_some_and(|view| view.state.is_halted) => {
-                    Err(Failure::MachineDown.into())
-                }
+                _ if self.was_interrupted() => Err(Failure::MachineDown.into()),
                 // The managers did not want that, so it is no success, whatever the exit code says.
                 _ if self.engine.containers.was_stopped(id.as_str()) => Err(Failure::Stopped.into()),
                 _ => match self.view().as_ref().and_then(external_cause) {
@@ -720,11 +716,8 @@ fn external_cause(view: &ContainerView) -> Option<Failure> {
     if let Some(reason) = state.oom_reason(view.spec.resources.memory) {
         return Some(Failure::OutOfMemory { code, reason });
     }
-    // After a power failure, nobody has seen the end. An orderly shutdown stops the container while no daemon runs.
-    let booted_at = Timestamp::now().as_second() - clock_gettime(ClockId::Boottime).tv_sec;
-    let was_shut_down = state.finished_at.is_some_and(|time| time.as_second() < booted_at);
-    (code != 0 && state.error.is_empty() && (state.is_lost || was_shut_down))
-        .then_some(Failure::Rebooted(code))
+    // A program that ends cleanly at a shutdown has not finished its work either.
+    (state.is_halted || state.is_lost && state.error.is_empty()).then_some(Failure::Rebooted(code))
 }
 
 #[async_trait]

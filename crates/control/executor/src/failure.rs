@@ -40,7 +40,7 @@ pub(crate) enum Failure {
     Exit(i32),
     #[error("task: non-zero exit ({code}): {reason}")]
     OutOfMemory { code: i32, reason: String },
-    #[error("task: non-zero exit ({0}): the node rebooted")]
+    #[error("task: exit ({0}): the node rebooted")]
     Rebooted(i32),
     /// The container's record keeps only the text of its error.
     #[error("{0}")]

@@ -1,6 +1,7 @@
 //! The task counts that lists show for a service, and whether a task serves requests and matches its service.
 
 use crate::draft::template_of;
+use crate::eligibility::is_open;
 use crate::state::State;
 use gantry_model::id::NodeId;
 use gantry_model::node::NodeState;
@@ -47,7 +48,19 @@ pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
                 status.finished_tasks = max_concurrent;
             }
         }
-        ServiceMode::Global | ServiceMode::GlobalJob => {}
+        ServiceMode::Global => {
+            // A node whose task has failed for good still lacks one.
+            let is_missing = |task: &&Task| {
+                task.status.state.is_terminal()
+                    && (task.status.state == TaskState::Failed || task.is_stopped_by_user())
+                    && is_up_to_date(service, task)
+                    && !service.has_stopped(task)
+                    && state.node(&task.node_id).is_some_and(|node| is_open(node))
+            };
+            status.desired_tasks +=
+                latest_tasks(state, service).into_iter().filter(is_missing).count() as u64;
+        }
+        ServiceMode::GlobalJob => {}
     }
     status
 }

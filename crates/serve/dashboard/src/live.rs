@@ -315,7 +315,11 @@ fn task_row(task: &Task) -> TaskRow<'_> {
         service_id: task.service_id.as_str(),
         node_id: task.node_id.as_str(),
         slot: task.slot,
-        state: task.status.state.as_str(),
+        // A task whose container is unhealthy or stopped must not look as if it served.
+        state: match task.status.condition {
+            Some(condition) if !task.status.state.is_terminal() => condition.as_str(),
+            _ => task.status.state.as_str(),
+        },
         desired: task.desired_state.as_str(),
         error: &task.status.err,
         since: task.status.timestamp.map(|time| time.to_string()),

@@ -1,5 +1,7 @@
 //! Deployments of applications: their order, failures and releases, and changes of the leader in between.
 
+mod lifecycle;
+
 use crate::resources::write_config;
 use crate::simulation::{Rng, seeds};
 use crate::world::{World, global, replicated, set_image};

@@ -7,7 +7,7 @@ use gantry_model::node::{Availability, Node, NodeState};
 use gantry_model::service::{
     ContainerSpec, Service, ServiceMode, ServiceSpec, UpdateOrder, UpdateState, Version,
 };
-use gantry_model::task::{Goal, Task, TaskState, TaskStatus};
+use gantry_model::task::{Goal, Task, TaskCondition, TaskState, TaskStatus};
 use gantry_planner::{
     AffectedNodes, Assigner, Assignment, Change, ClusterNetwork, ClusterRecord, Ids, Object, ObjectRef,
     Planner, Revision, State, edit, init, validate,
@@ -38,6 +38,10 @@ pub struct World {
     pub unpullable: BTreeSet<String>,
     /// Images whose containers end successfully one step after their start.
     pub short: BTreeSet<String>,
+    /// Images whose health check fails. Their tasks do not get beyond `Starting`, as with Compose's lifecycle.
+    pub unhealthy: BTreeSet<String>,
+    /// Images whose program cannot be started.
+    pub unstartable: BTreeSet<String>,
     seen: HashMap<TaskId, TaskState>,
     assigner: Option<Assigner>,
     /// The last assignment of each node.
@@ -58,6 +62,8 @@ impl World {
             broken: BTreeSet::new(),
             unpullable: BTreeSet::new(),
             short: BTreeSet::new(),
+            unhealthy: BTreeSet::new(),
+            unstartable: BTreeSet::new(),
             seen: HashMap::new(),
             assigner: None,
             sent: HashMap::new(),
@@ -148,8 +154,18 @@ impl World {
             for task in assigned.iter().filter(|task| !task.status.state.is_terminal()) {
                 let image = &task.spec.container_spec.as_ref().map(|c| c.image.clone()).unwrap_or_default();
                 let state = agent.containers.entry(task.id.clone()).or_insert(task.status.state);
+                let is_wanted = task.desired_state <= TaskState::Complete;
+                let mut condition = task.status.condition.filter(|known| *known == TaskCondition::Stopped);
                 *state = match *state {
                     TaskState::Preparing if self.unpullable.contains(image) => TaskState::Rejected,
+                    TaskState::Starting if is_wanted && self.unhealthy.contains(image) => {
+                        condition = Some(TaskCondition::Unhealthy);
+                        TaskState::Starting
+                    }
+                    TaskState::Starting if is_wanted && self.unstartable.contains(image) => {
+                        condition = Some(TaskCondition::StartFailed);
+                        TaskState::Failed
+                    }
                     state => next(
                         state,
                         Goal::from_desired_state(task.desired_state),
@@ -157,8 +173,12 @@ impl World {
                         self.short.contains(image),
                     ),
                 };
-                let status =
-                    TaskStatus { state: *state, timestamp: Some(self.now.into()), ..task.status.clone() };
+                let status = TaskStatus {
+                    state: *state,
+                    condition,
+                    timestamp: Some(self.now.into()),
+                    ..task.status.clone()
+                };
                 reports.push(Change::Status { task: task.id.clone(), status });
             }
         }

@@ -268,7 +268,9 @@ fn service_alert(
     now: Timestamp,
 ) -> Vec<Alert> {
     // Nobody knows about a container whose node does not answer.
-    let is_known = |task: &&Arc<Task>| task.status.state != TaskState::Running || serves(state, task);
+    let is_known = |task: &&Arc<Task>| {
+        task.status.state != TaskState::Running || task.status.condition.is_some() || serves(state, task)
+    };
     let tasks: Vec<&Arc<Task>> = state.tasks_of_service(&service.id).filter(is_known).collect();
     let reason = reason(&tasks);
     let found = [
@@ -330,8 +332,18 @@ fn missing(
     }
     let severity = if running == 0 { Severity::Critical } else { Severity::Warning };
     let summary = format!("Of {name} {running} of {replicas} containers run.{reason}");
-    let advice = format!("See what the others wait for: `gantry service ps --no-trunc {name}`");
-    let absent = latest_tasks(state, service)
+    let latest = latest_tasks(state, service);
+    let has_ended = |task: &&Task| task.is_stopped_by_user() || task.status.state.is_terminal();
+    let advice = if latest.iter().any(|task| task.is_unhealthy()) {
+        format!(
+            "An unhealthy container is not restarted. Check its log: `gantry service logs --tail 50 {name}`"
+        )
+    } else if service.lifecycle().is_compose() && latest.iter().any(has_ended) {
+        "Start it again in the application's directory: `gantry compose start`".to_owned()
+    } else {
+        format!("See what the others wait for: `gantry service ps --no-trunc {name}`")
+    };
+    let absent = latest
         .into_iter()
         .filter(|task| !matches!(task.status.state, TaskState::Running | TaskState::Complete));
     let since = absent.filter_map(|task| task.ended_at.or(task.created_at)).min();

@@ -66,7 +66,9 @@ impl CrashLoops {
                 .tasks_of_service(&service.id)
                 .filter(|task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected))
                 .filter_map(|task| Some((ended_at(task)?, &**task)))
-                .filter(|(time, task)| is_recent(*time) && is_up_to_date(service, task))
+                .filter(|(time, task)| {
+                    is_recent(*time) && is_up_to_date(service, task) && !service.has_stopped(task)
+                })
                 .collect();
             let Some(&(_, last)) = failed.iter().max_by_key(|(time, _)| *time) else { continue };
             let mut failures = known.remove(&service.id).unwrap_or_default();
@@ -77,9 +79,7 @@ impl CrashLoops {
                     failures.has_recovered = false;
                 }
             }
-            failures.has_recovered = failures.has_recovered
-                || service.spec.is_stopped()
-                || failures.is_stable(state, service, now);
+            failures.has_recovered = failures.has_recovered || failures.is_stable(state, service, now);
             failures.last_error.clone_from(&last.status.err);
             let first = first_failure(state, service, last);
             failures.since = first.and_then(ended_at);

@@ -36,7 +36,7 @@ const isTransient = (service: Service) => Boolean(service.HasRuns) && service.Wa
 
 /** Where an image of the service is: on a node that runs it. */
 function wayToImage(service: Service): string {
-  return wayTo(current(service).find((task) => task.State === "running")?.NodeID);
+  return wayTo(current(service).find((task) => ["running", "unhealthy"].includes(task.State))?.NodeID);
 }
 
 /** Some services as a list: all, or those of one application. */
@@ -137,7 +137,7 @@ export function ServicePage({ id }: { id: string }) {
   if (!service) return <Page title="Service"><p>There is no such service any more.</p></Page>;
   const tabs = !service.HasRuns ? TABS : ["Runs", ...TABS.slice(isTransient(service) ? 2 : 0)];
   const tab = chosenTab(tabs, page);
-  const running = current(service).filter((task) => task.State === "running" && task.ContainerID);
+  const running = current(service).filter((task) => ["running", "unhealthy"].includes(task.State) && task.ContainerID);
   return (
     <Page kind={isJob(service) || service.HasRuns ? "Job" : "Service"} title={service.Name} actions={actions(service)}>
       <Facts facts={[

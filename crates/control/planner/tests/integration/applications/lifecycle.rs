@@ -1,0 +1,243 @@
+//! Compose's lifecycle: what is restarted, replaced and rolled back, and what a deployment waits for.
+
+use super::{Cluster, Services, component};
+use crate::world::{World, replicated};
+use gantry_model::container::Mount;
+use gantry_model::id::ServiceId;
+use gantry_model::node::Availability;
+use gantry_model::service::{
+    FailureAction, LIFECYCLE_LABEL, RestartCondition, ServiceMode, ServiceSpec, TaskRestartPolicy,
+    UpdateState,
+};
+use gantry_model::task::{Task, TaskCondition, TaskState, TaskStatus};
+use gantry_planner::Change;
+use gantry_planner::status::service_status;
+use gantry_resources::application::{Condition, DeploymentState, Recreate};
+use std::sync::Arc;
+
+/// An application with the service `app`, as `gantry up` would describe it.
+fn stateless(image: &str, restart: RestartCondition) -> Services {
+    let (key, mut service) = component(replicated("app", 1), image, &[]);
+    service.spec.labels.insert(LIFECYCLE_LABEL.into(), "compose".into());
+    let policy =
+        TaskRestartPolicy { condition: Some(restart), delay: Some(1_000_000_000), ..Default::default() };
+    service.spec.task_template.restart_policy = Some(policy);
+    [(key, service)].into()
+}
+
+fn stateful(image: &str) -> Services {
+    changed(stateless(image, RestartCondition::Any), |spec| {
+        let mount = Mount {
+            r#type: "volume".into(),
+            source: "data".into(),
+            target: "/data".into(),
+            ..Mount::default()
+        };
+        spec.task_template.container_spec.as_mut().expect("a container").mounts.push(mount);
+    })
+}
+
+fn changed(mut services: Services, change: impl FnOnce(&mut ServiceSpec)) -> Services {
+    change(&mut services.get_mut("app").expect("the service").spec);
+    services
+}
+
+fn deployed(nodes: usize, services: Services) -> (Cluster, ServiceId) {
+    let mut cluster = Cluster::new(nodes);
+    cluster.world.unhealthy.insert("sick".into());
+    cluster.world.unstartable.insert("typo".into());
+    assert_eq!(cluster.deploy(services).state, DeploymentState::Succeeded);
+    let id = cluster.service("app").expect("the service").id.clone();
+    (cluster, id)
+}
+
+/// The tasks of a service, the oldest first.
+fn tasks(world: &World, service: &ServiceId) -> Vec<Arc<Task>> {
+    let mut tasks: Vec<_> = world.state.tasks_of_service(service).cloned().collect();
+    tasks.sort_by_key(|task| task.created_at);
+    tasks
+}
+
+fn states(world: &World, service: &ServiceId) -> Vec<TaskState> {
+    tasks(world, service).iter().map(|task| task.status.state).collect()
+}
+
+fn stop_by_hand(world: &mut World, service: &ServiceId) {
+    let task = world.running(service).remove(0);
+    let status = TaskStatus { condition: Some(TaskCondition::Stopped), ..task.status.clone() };
+    world.apply(&[Change::Status { task: task.id.clone(), status }]);
+}
+
+#[test]
+fn an_old_version_is_not_started_on_data_that_a_new_one_has_written_to() {
+    let (mut cluster, app) = deployed(1, stateful("db:1"));
+    let ended = cluster.deploy(stateful("broken"));
+    assert!(ended.reason().contains("keeps restarting"), "{ended:?}");
+    // The third version writes nothing, but the spec before this unfinished update is still the first.
+    let ended = cluster.deploy(stateful("typo"));
+    assert_eq!((ended.state, cluster.image("app")), (DeploymentState::Failed, "typo"));
+    cluster.world.steps(600);
+    let update = cluster.world.service(&app).update_status.expect("an update");
+    assert!(update.state == UpdateState::Paused && update.message.contains("may have written"), "{update:?}");
+}
+
+#[test]
+fn an_update_is_rolled_back_if_the_new_version_has_not_run() {
+    for image in ["typo", "absent"] {
+        let (mut cluster, app) = deployed(1, stateful("db:1"));
+        cluster.world.unpullable.insert("absent".into());
+        assert!(cluster.deploy(stateful(image)).failures[0].rolled_back);
+        assert_eq!((cluster.image("app"), cluster.world.running(&app).len()), ("db:1", 1));
+    }
+}
+
+#[test]
+fn a_failed_writer_keeps_the_other_replicas_on_the_old_version() {
+    let three = |image| {
+        changed(stateful(image), |spec| {
+            spec.mode = ServiceMode::Replicated { replicas: 3 };
+            spec.task_template.container_spec.as_mut().expect("a container").mounts[0].source =
+                "data-{{.Task.Slot}}".into();
+        })
+    };
+    let (mut cluster, app) = deployed(1, three("db:1"));
+    assert!(cluster.deploy(three("broken")).reason().contains("only `gantry rollback`"));
+    assert_eq!((cluster.image("app"), cluster.world.running(&app).len()), ("broken", 2));
+}
+
+#[test]
+fn an_update_waits_for_a_writer_that_is_unhealthy_or_restarts() {
+    for image in ["sick", "broken"] {
+        let (mut cluster, app) = deployed(1, stateful("db:1"));
+        cluster.submit(stateful(image)).unwrap();
+        let mut seconds = 0;
+        let ended = cluster.finish_with(|cluster| {
+            seconds += 1;
+            if seconds == 30 {
+                cluster.world.unhealthy.clear();
+                cluster.world.broken.clear();
+            }
+        });
+        assert_eq!((ended.state, cluster.image("app")), (DeploymentState::Succeeded, image));
+        assert_eq!(cluster.world.running(&app)[0].restart_count > 0, image == "broken");
+    }
+}
+
+#[test]
+fn an_unhealthy_writer_outlasts_deployments_that_give_up_on_it() {
+    let (mut cluster, app) = deployed(1, stateful("db:1"));
+    for _ in 0..2 {
+        assert!(cluster.deploy(stateful("sick")).reason().contains("did not become healthy"));
+        assert_eq!(states(&cluster.world, &app), [TaskState::Shutdown, TaskState::Starting]);
+    }
+}
+
+#[test]
+fn a_stateless_update_that_fails_leaves_the_old_task_running() {
+    for image in ["sick", "broken"] {
+        let (mut cluster, app) = deployed(1, stateless("web:1", RestartCondition::Never));
+        let before = cluster.world.running(&app)[0].id.clone();
+        assert!(cluster.deploy(stateless(image, RestartCondition::Never)).failures[0].rolled_back);
+        assert_eq!(cluster.world.running(&app)[0].id, before);
+    }
+}
+
+#[test]
+fn an_update_that_continues_after_failures_obeys_the_restart_policy() {
+    let (mut cluster, app) = deployed(1, stateless("web:1", RestartCondition::Never));
+    let ended = cluster.deploy(changed(stateless("broken", RestartCondition::Never), |spec| {
+        spec.update_config.get_or_insert_default().failure_action = Some(FailureAction::Continue);
+    }));
+    cluster.world.steps(20);
+    assert_eq!(ended.state, DeploymentState::Failed);
+    assert_eq!(states(&cluster.world, &app), [TaskState::Running, TaskState::Failed]);
+}
+
+#[test]
+fn a_one_off_service_runs_once_at_each_deployment_and_its_old_version_never_again() {
+    let with_dependent = |image| {
+        let (key, mut web) = component(replicated("web", 1), "web:1", &[("app", Condition::Completed)]);
+        web.depends_on.values_mut().for_each(|on| on.restart = true);
+        let mut services = stateless(image, RestartCondition::Never);
+        services.values_mut().for_each(|service| service.recreate = Recreate::Never);
+        services.insert(key, web);
+        services
+    };
+    let mut cluster = Cluster::new(1);
+    cluster.world.short.insert("once".into());
+    cluster.deploy(with_dependent("once"));
+    assert_eq!(Vec::from_iter(cluster.deploy(with_dependent("once")).changed), ["app"]);
+    assert_eq!(cluster.deploy(with_dependent("broken")).state, DeploymentState::Failed);
+    cluster.world.steps(20);
+    let app = &cluster.service("app").expect("the service").id;
+    assert_eq!(states(&cluster.world, app), [TaskState::Complete, TaskState::Complete, TaskState::Failed]);
+}
+
+#[test]
+fn a_stopped_container_stays_stopped_until_the_next_deployment() {
+    let (mut cluster, app) = deployed(2, stateless("web:1", RestartCondition::Any));
+    stop_by_hand(&mut cluster.world, &app);
+    let home = if cluster.world.spread(&app) == [1, 0] { 1 } else { 2 };
+    cluster.world.change_node(home, |node| node.spec.availability = Availability::Drain);
+    cluster.world.steps(20);
+    cluster.world.lose(home);
+    cluster.world.steps(20);
+    let serving = |world: &World| service_status(&world.state, &world.service(&app)).running_tasks;
+    assert_eq!((tasks(&cluster.world, &app).len(), serving(&cluster.world)), (1, 0));
+    cluster.deploy(stateless("web:1", RestartCondition::Any));
+    assert_eq!(serving(&cluster.world), 1);
+}
+
+#[test]
+fn a_stopped_service_keeps_its_tasks_and_starts_also_those_that_had_failed() {
+    let (mut cluster, app) = deployed(1, stateless("web:1", RestartCondition::Never));
+    let world = &mut cluster.world;
+    let scale = |world: &mut World, replicas| {
+        world.update(&app, |spec| spec.mode = ServiceMode::Replicated { replicas });
+        world.steps(10);
+    };
+    scale(world, 2);
+    world.broken.insert("web:1".into());
+    world.steps(2);
+    world.broken.clear();
+    scale(world, 0);
+    assert_eq!(states(world, &app), [TaskState::Failed; 2]);
+    world.update(&app, |spec| spec.task_template.force_update += 1);
+    world.steps(10);
+    assert_eq!(states(world, &app), [TaskState::Failed; 2], "an update does not start it");
+    scale(world, 1);
+    assert_eq!(states(world, &app), [TaskState::Failed, TaskState::Running]);
+}
+
+#[test]
+fn a_task_that_is_lost_with_its_node_is_replaced_unless_it_runs_once() {
+    for (lifecycle, count) in [("compose", 2), ("once", 1)] {
+        let services = changed(stateless("web:1", RestartCondition::Never), |spec| {
+            spec.labels.insert(LIFECYCLE_LABEL.into(), lifecycle.into());
+        });
+        let (mut cluster, app) = deployed(2, services);
+        let home = if cluster.world.spread(&app) == [1, 0] { 1 } else { 2 };
+        cluster.world.lose(home);
+        cluster.world.steps(30);
+        assert_eq!(tasks(&cluster.world, &app).len(), count);
+    }
+}
+
+#[test]
+fn the_restart_delay_doubles_in_a_crash_loop_and_is_reset_by_a_long_run() {
+    let (mut cluster, app) = deployed(1, stateless("web:1", RestartCondition::Any));
+    let world = &mut cluster.world;
+    let delay_of = |world: &mut World, restart: u32| {
+        world.until("the next restart", |world| {
+            tasks(world, &app).iter().any(|task| task.restart_count == restart)
+        });
+        let task = tasks(world, &app).pop().expect("a task");
+        task.start_after.unwrap().timestamp().duration_since(task.created_at.unwrap().timestamp()).as_secs()
+    };
+    world.broken.insert("web:1".into());
+    assert_eq!(Vec::from_iter((1..=8).map(|restart| delay_of(world, restart))), [1, 2, 4, 8, 16, 32, 60, 60]);
+    world.broken.clear();
+    world.steps(80);
+    world.broken.insert("web:1".into());
+    assert_eq!(delay_of(world, 9), 1);
+}
