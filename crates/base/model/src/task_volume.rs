@@ -3,7 +3,7 @@
 use crate::container::Mount;
 use crate::digest::Digest;
 use crate::id::ServiceId;
-use crate::service::TaskSpec;
+use crate::service::{ServiceSpec, TaskSpec};
 use crate::task::{Task, TaskVolume};
 use crate::task_template::{TaskValues, TemplateInput};
 use serde::{Deserialize, Serialize};
@@ -131,6 +131,18 @@ impl TaskSpec {
     }
 }
 
+impl ServiceSpec {
+    /// Whether the first replicas of two services write to the same volume or host path.
+    pub fn shares_data_with(&self, other: &Self) -> bool {
+        let service_id = &ServiceId::default();
+        let [one, other] = [self, other].map(|spec| {
+            let replica = Replica { service_id, service_name: &spec.name, labels: &spec.labels, slot: 1 };
+            replica.writable_data(spec.task_template.mounts())
+        });
+        !one.is_disjoint(&other)
+    }
+}
+
 impl Task {
     /// Its service and slot.
     pub fn replica(&self) -> Replica<'_> {
@@ -165,13 +177,12 @@ impl Task {
         // A call to a resident job has no container of its own.
         let (replica, mounts) =
             (self.replica(), if self.call().is_some() { &[] } else { self.spec.mounts() });
-        let writable = mounts.iter().filter(|mount| mount.is_writable_data());
-        let sources = writable.filter_map(|mount| replica.source(mount));
         let named: Vec<String> = mounts.iter().filter_map(|mount| replica.source(mount)).collect();
         let reported = self.reported_volumes().iter().filter(|volume| !volume.anonymous_path.is_empty());
         let anonymous = self.volumes.iter().filter(|volume| !named.contains(&volume.name)).chain(reported);
-        let sources = sources.map(|source| source.trim_end_matches('/').to_owned());
-        sources.chain(anonymous.map(|volume| volume.name.clone())).collect()
+        let mut data = replica.writable_data(mounts);
+        data.extend(anonymous.map(|volume| volume.name.clone()));
+        data
     }
 }
 
@@ -209,6 +220,11 @@ impl Replica<'_> {
     pub fn pattern(&self, mount: &Mount, node_id: &str, hostname: &str) -> Option<NamePattern> {
         let slot = if self.slot == 0 { node_id } else { ANY_SLOT };
         self.expand(&mount.source, slot, node_id, hostname).filter(|_| mount.is_volume()).map(NamePattern)
+    }
+
+    fn writable_data(&self, mounts: &[Mount]) -> BTreeSet<String> {
+        let sources = mounts.iter().filter(|mount| mount.is_writable_data()).filter_map(|it| self.source(it));
+        sources.map(|source| source.trim_end_matches('/').to_owned()).collect()
     }
 
     fn source(&self, mount: &Mount) -> Option<String> {
@@ -325,6 +341,19 @@ mod tests {
             !mount(json!({"Source": "v", "VolumeOptions": {"Labels": {CACHE_LABEL: "true"}}}))
                 .is_writable_data()
         );
+    }
+
+    #[test]
+    fn services_share_data_if_their_sources_mean_the_same() {
+        let service = |name: &str, kind: &str, source: &str| -> ServiceSpec {
+            let container = json!({"Mounts": [{"Type": kind, "Source": source}]});
+            serde_json::from_value(json!({"Name": name, "TaskTemplate": {"ContainerSpec": container}}))
+                .unwrap()
+        };
+        assert!(service("db", "bind", "/srv/db/").shares_data_with(&service("pg", "bind", "/srv/db")));
+        let own = |name: &str| service(name, "volume", "{{.Service.Name}}");
+        assert!(!own("db").shares_data_with(&own("pg")));
+        assert!(own("db").shares_data_with(&service("pg", "volume", "db")));
     }
 
     #[test]

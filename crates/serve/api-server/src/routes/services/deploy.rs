@@ -108,15 +108,6 @@ pub async fn submit(
     Ok(DeployResponse { generation, release: deployment.and_then(|it| it.release), ..admission.response })
 }
 
-/// Whether two services write to the same volume or host path.
-fn shares_data(one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    let [one, other] = [one, other].map(|spec| {
-        let writable = spec.task_template.mounts().iter().filter(|mount| mount.is_writable_data());
-        writable.map(|mount| &mount.source).collect::<BTreeSet<_>>()
-    });
-    !one.is_disjoint(&other)
-}
-
 /// Says why the leader has refused a deployment with the generation `requested`.
 fn out_of_sequence(state: &State, name: &str, requested: u64) -> ApiError {
     let stored = state.resources().get::<Application>(name);
@@ -295,7 +286,7 @@ impl<'a> Admission<'a> {
         first.extend(last.extract_if(.., |old| {
             let mut new =
                 request.services.values().filter(|new| self.before.service_named(&new.spec.name).is_none());
-            new.any(|new| shares_data(&old.spec, &new.spec))
+            new.any(|new| old.spec.shares_data_with(&new.spec))
         }));
         self.move_ports(request, &first)?;
         for service in first {
