@@ -286,7 +286,7 @@ fn place_bound(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId
             continue;
         }
         let seen = NodeWithLoad::new(&draft.state, &node);
-        let failed = Filter::ALL.into_iter().find(|filter| !filter.passes(&needs, seen));
+        let failed = failed_filters(&needs, seen).next();
         // An attachment cannot be refused, because its container already runs.
         if let Some(filter) = failed.filter(|_| !service.is_empty()) {
             let mut failures = Failures::default();
@@ -389,9 +389,8 @@ fn wait_for_data(
     let is_temporary = |filter: &Filter| {
         matches!(filter, Filter::Resources | Filter::HostPorts | Filter::MaxReplicas | Filter::Colocation)
     };
-    let failed =
-        Filter::ALL.into_iter().filter(|filter| !filter.passes(needs, NodeWithLoad::new(&draft.state, node)));
-    let (failed, mut failures) = (failed.min_by_key(is_temporary), Failures::default());
+    let failed = failed_filters(needs, NodeWithLoad::new(&draft.state, node)).min_by_key(is_temporary);
+    let mut failures = Failures::default();
     failed.into_iter().for_each(|filter| failures.count(filter, needs, node));
     let obstacle = match node.availability() {
         _ if node.status.state != NodeState::Ready => "is down".to_owned(),
@@ -416,11 +415,15 @@ fn in_order(draft: &Draft<'_>, tasks: &mut [Handle]) {
     }
 }
 
+/// Returns the filters that reject a node, in the order of [`Filter::ALL`].
+fn failed_filters(needs: &Requirements, seen: NodeWithLoad<'_>) -> impl Iterator<Item = Filter> {
+    Filter::ALL.into_iter().filter(move |filter| !filter.passes(needs, seen))
+}
+
 /// Why a node can't take another task like this one; `None` if it can.
 pub fn why_not(state: &State, task: &Task, node: &Node) -> Option<String> {
     let (needs, mut failures) = (Requirements::for_task(state, task), Failures::default());
-    let failed =
-        Filter::ALL.into_iter().find(|filter| !filter.passes(&needs, NodeWithLoad::new(state, node)))?;
+    let failed = failed_filters(&needs, NodeWithLoad::new(state, node)).next()?;
     failures.count(failed, &needs, node);
     Some(failures.explain())
 }
@@ -430,7 +433,7 @@ pub fn waits_for_port(state: &State, task: &Task, holder: &Task) -> bool {
     let is_waiting = task.status.pending_cause == Some(PendingCause::NoNode) && task.spec.handover.is_empty();
     let Some(node) = state.node(&holder.node_id).filter(|_| is_waiting) else { return false };
     let (needs, seen) = (Requirements::for_task(state, task), NodeWithLoad::new(state, node));
-    let mut failed = Filter::ALL.into_iter().filter(|filter| !filter.passes(&needs, seen));
+    let mut failed = failed_filters(&needs, seen);
     task.host_ports.iter().any(|port| port.published_port != 0 && holder.host_ports.contains(port))
         && failed.all(|filter| matches!(filter, Filter::HostPorts | Filter::MaxReplicas))
 }
@@ -440,7 +443,7 @@ fn explain(draft: &Draft<'_>, needs: &Requirements) -> String {
     let (mut failures, mut full) = (Failures::default(), Vec::new());
     for node in draft.state.nodes().iter() {
         let seen = NodeWithLoad::new(&draft.state, node);
-        if let Some(filter) = Filter::ALL.into_iter().find(|filter| !filter.passes(needs, seen)) {
+        if let Some(filter) = failed_filters(needs, seen).next() {
             failures.count(filter, needs, node);
             full.extend((filter == Filter::Resources && !needs.generic.is_empty()).then_some(seen));
         }
