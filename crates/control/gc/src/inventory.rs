@@ -135,9 +135,9 @@ fn cached(
 /// Keeps the images and volumes that the managers need. If they do not answer, all may be needed.
 async fn keep_for_services(gc: &Collector, resources: &mut [Resource], seen: &Observations) {
     let names = |resource: &Resource| -> Vec<String> {
-        let image = seen.images.get(&resource.id).into_iter();
-        let names = image.flat_map(|image| image.repo_tags.iter().chain(&image.repo_digests));
-        names.chain([&resource.id]).cloned().collect()
+        seen.images
+            .get(&resource.id)
+            .map_or_else(|| vec![resource.id.clone()], |image| image.names().collect())
     };
     let may_go = |resource: &&mut Resource| {
         matches!(resource.kind, Kind::Image | Kind::Volume)

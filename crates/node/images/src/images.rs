@@ -41,6 +41,11 @@ impl Image {
         self.config.created.as_deref()?.parse().ok()
     }
 
+    /// Its tags, its digests and its id: all that a service can refer to it by.
+    pub fn names(&self) -> impl Iterator<Item = String> {
+        names(&self.id, &self.repo_tags, &self.repo_digests)
+    }
+
     /// Whether no name with a tag leads to it.
     pub fn is_dangling(&self) -> bool {
         self.repo_tags.is_empty()
@@ -66,6 +71,17 @@ pub struct Summary {
     pub labels: BTreeMap<String, String>,
     /// Whether its names lead to it for its platform only.
     pub is_other: bool,
+}
+
+impl Summary {
+    /// The same as [`Image::names`].
+    pub fn names(&self) -> impl Iterator<Item = String> {
+        names(&self.id, &self.repo_tags, &self.repo_digests)
+    }
+}
+
+fn names(id: &ImageId, tags: &[String], digests: &[String]) -> impl Iterator<Item = String> {
+    tags.iter().chain(digests).cloned().chain([id.to_string()])
 }
 
 /// A step of `docker history`, newest first.

@@ -292,11 +292,6 @@ async fn remove(daemon: &Daemon, principal: &Principal, name: &str, call: &Reque
     stream::json(&removed.into_iter().map(deleted).collect::<Vec<_>>())
 }
 
-/// The id, tags and digests of an image.
-fn names(image: &Image) -> impl Iterator<Item = String> {
-    image.repo_tags.iter().chain(&image.repo_digests).cloned().chain([image.id.to_string()])
-}
-
 /// Refuses to remove a tag that a service refers to, or the last name of an image that one needs.
 async fn check_unneeded(daemon: &Daemon, principal: &Principal, name: &str) -> Result<(), ApiError> {
     let Ok(image) = daemon.images.get(name) else { return Ok(()) };
@@ -306,7 +301,7 @@ async fn check_unneeded(daemon: &Daemon, principal: &Principal, name: &str) -> R
             Some(tag) => [tag].into(),
             // The store refuses this, with Docker's message.
             None if !daemon.engine.containers.users_of_image(&image.id).is_empty() => return Ok(()),
-            None => names(&image).collect(),
+            None => image.names().collect(),
         };
     let users = daemon.cluster.users_of(&lost).await;
     let users =
@@ -343,18 +338,13 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
     let engine = daemon.engine.clone();
     let known = ImageSnapshot::now(&daemon);
     let listed = blocking(&daemon, |images| Ok(images.list())).await?;
-    let asked: BTreeSet<String> = listed
-        .iter()
-        .flat_map(|image| {
-            image.repo_tags.iter().chain(&image.repo_digests).cloned().chain([image.id.to_string()])
-        })
-        .collect();
+    let asked: BTreeSet<String> = listed.iter().flat_map(|image| image.names()).collect();
     let needed =
         daemon.cluster.users_of(&asked).await.map_err(|error| unknown_users("prune images", &error))?;
     let pruned = blocking(&daemon, move |images| {
         // An image or a tag that has appeared since the question may be that of a deployment in progress.
         let is_unneeded =
-            |image: &Image| names(image).all(|name| asked.contains(&name) && !needed.contains_key(&name));
+            |image: &Image| image.names().all(|name| asked.contains(&name) && !needed.contains_key(&name));
         let fits = |image: &Image| {
             let labels = gantry_auth::lookup::image_labels(&image.config);
             filters.labels(&labels) && is_unneeded(image) && admission::may_remove(&principal, image, &labels)
