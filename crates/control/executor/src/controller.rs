@@ -99,6 +99,8 @@ pub(crate) struct Controller {
     has_run: AtomicBool,
     /// Whether the container was stopped because one whose namespaces it shares has ended.
     is_abandoned: AtomicBool,
+    /// Whether this controller has created the container, and so has given its volumes their ids.
+    is_prepared: AtomicBool,
 }
 
 /// The containers whose namespaces a container shares.
@@ -136,7 +138,7 @@ impl Controller {
         run_logs: RunLogs,
         context: TaskContext,
     ) -> Self {
-        let (known, creating, calls, said_goodbye, has_run, is_abandoned) = Default::default();
+        let (known, creating, calls, said_goodbye, has_run, is_abandoned, is_prepared) = Default::default();
         Self {
             engine,
             images,
@@ -149,6 +151,7 @@ impl Controller {
             said_goodbye,
             has_run,
             is_abandoned,
+            is_prepared,
         }
     }
 
@@ -557,7 +560,10 @@ impl Controller {
         }
         debug_assert!(request.spec.program.labels.contains_key(LABEL_TASK_ID));
         step("create container", &[], self.create(spec, request)).await?;
-        self.identify_volumes(&self.needed()?).await
+        // The managers learn the ids when the task is ready. Its start can take minutes.
+        self.identify_volumes(&self.needed()?).await?;
+        self.is_prepared.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     async fn create(&self, spec: &ContainerSpec, request: CreateRequest) -> Result<(), TaskError> {
@@ -590,8 +596,10 @@ impl Controller {
     /// Starts the container, and waits until it serves.
     async fn begin(&self) -> Result<(), TaskError> {
         let view = self.needed()?;
-        // The previous release may have created the container.
-        self.identify_volumes(&view).await?;
+        if !self.is_prepared.load(Ordering::Relaxed) {
+            // The agent does not prepare a container that an earlier daemon has created.
+            self.identify_volumes(&view).await?;
+        }
         let task = &self.context.task;
         let is_job = task.work.is_some() || task.job_iteration.is_some();
         if is_job && view.state.status != ContainerStatus::Created {
