@@ -17,7 +17,7 @@ use crate::manager::events::ClusterEvent;
 use crate::node::{ClusterConfig, Layout, Node, Settings};
 use gantry_model::node::NodeRole;
 use gantry_planner::State;
-use gantry_planner::usage::{self, Scope, Users};
+use gantry_planner::usage::{self, Descriptions, Scope};
 use parking_lot::RwLock;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -105,13 +105,16 @@ impl Cluster {
     /// # Errors
     ///
     /// Fails if this node is in a cluster and no manager answers.
-    pub async fn users_of(&self, names: &BTreeSet<String>) -> Result<Users> {
+    pub async fn users_of(&self, names: &BTreeSet<String>) -> Result<Descriptions> {
         if names.is_empty() || matches!(self.membership(), Membership::Outside) {
-            return Ok(Users::new());
+            return Ok(Descriptions::new());
         }
         let node = self.inside()?;
         match self.manager() {
-            Ok(manager) => Ok(usage::all(&*manager.current_state().await?, node.agent().node_id(), names)),
+            Ok(manager) => {
+                let users = usage::all(&*manager.current_state().await?, node.agent().node_id(), names);
+                Ok(users.into_iter().map(|(name, user)| (name, user.to_string())).collect())
+            }
             Err(_) => node.agent().users(names).await,
         }
     }
@@ -122,9 +125,9 @@ impl Cluster {
     /// # Errors
     ///
     /// Fails if this node is in a cluster and the leader does not answer.
-    pub async fn release_volumes(&self, names: &BTreeSet<String>, scope: Scope) -> Result<Users> {
+    pub async fn release_volumes(&self, names: &BTreeSet<String>, scope: Scope) -> Result<Descriptions> {
         if names.is_empty() || matches!(self.membership(), Membership::Outside) {
-            return Ok(Users::new());
+            return Ok(Descriptions::new());
         }
         self.inside()?.agent().release_volumes(names, scope).await
     }

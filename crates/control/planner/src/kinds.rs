@@ -102,10 +102,7 @@ impl Admission for Volume {
     }
 
     fn users(state: &State, name: &str) -> Vec<String> {
-        let Some(record) = state.resources().get::<Self>(name) else { return Vec::new() };
-        let names = [Self::name_of(name).to_owned()].into();
-        let users = usage::volumes(state, &record.spec.node_id, &names, usage::Scope::Current).into_values();
-        users.map(|user| user.rsplit(' ').next().unwrap_or_default().to_owned()).collect()
+        usage::volume_record(state, name).iter().map(|user| user.service().to_owned()).collect()
     }
 }
 

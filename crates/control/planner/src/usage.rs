@@ -7,48 +7,127 @@ use crate::change::Change;
 use crate::object::ObjectRef;
 use crate::resource::Typed;
 use crate::state::State;
-use crate::volume::{is_copy, records, reported};
+use crate::volume::{RecordIndex, data_id};
 use gantry_model::http_ingress::is_scaled;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Node;
 use gantry_model::reference::Reference;
 use gantry_model::service::{Service, ServiceMode, ServiceSpec};
-use gantry_model::task_volume::{LocalVolume, Replica};
+use gantry_model::task_volume::Replica;
+use gantry_resources::application::LABEL_STACK;
 use gantry_resources::release::Release;
 use gantry_resources::volume::Volume;
+use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
-/// For each name that is needed, a description of one user, such as `service web`.
-pub type Users = BTreeMap<String, String>;
+/// For each name that is needed, one of its users.
+pub type Users = BTreeMap<String, User>;
+
+/// [`Users`] as nodes get them, with a description such as `service web`.
+pub type Descriptions = BTreeMap<String, String>;
+
+/// Something that needs an object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum User {
+    /// The service with this name, whether or not it has tasks.
+    Service(String),
+    /// The job with this name.
+    Job(String),
+    /// The previous spec of the service with this name.
+    Rollback(String),
+    /// A service of a retained release.
+    Release {
+        /// The name of the release.
+        name: String,
+        /// The name of its application.
+        application: String,
+        /// The name of the service.
+        service: String,
+    },
+}
+
+impl User {
+    /// Returns the name of the service or job.
+    pub fn service(&self) -> &str {
+        match self {
+            Self::Service(service)
+            | Self::Job(service)
+            | Self::Rollback(service)
+            | Self::Release { service, .. } => service,
+        }
+    }
+}
+
+impl fmt::Display for User {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = match self {
+            Self::Service(_) => "service",
+            Self::Job(_) => "job",
+            Self::Rollback(_) => "a rollback of",
+            Self::Release { .. } => "a release of",
+        };
+        write!(f, "{kind} {}", self.service())
+    }
+}
+
+/// Nodes only show it, and those of the previous release expect a string.
+impl Serialize for User {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
 
 /// A spec that may become a container.
 #[derive(Clone, Copy)]
-struct User<'s> {
-    kind: &'static str,
+struct Referrer<'s> {
     spec: &'s ServiceSpec,
-    /// `None` if only a rollback would run the spec.
-    service: Option<&'s Service>,
+    source: Source<'s>,
 }
 
-impl fmt::Display for User<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.kind, self.spec.name)
+/// Where the spec of a [`Referrer`] is stored.
+#[derive(Clone, Copy)]
+enum Source<'s> {
+    Current(&'s Service),
+    Previous,
+    Release(Typed<'s, Release>),
+}
+
+impl<'s> Referrer<'s> {
+    /// Returns `None` if only a rollback would run the spec.
+    fn service(self) -> Option<&'s Service> {
+        match self.source {
+            Source::Current(service) => Some(service),
+            Source::Previous | Source::Release(_) => None,
+        }
+    }
+
+    fn user(self, state: &State) -> User {
+        let service = self.spec.name.clone();
+        match self.source {
+            Source::Current(current) if state.jobs().contains(current.id.as_str()) => User::Job(service),
+            Source::Current(_) => User::Service(service),
+            Source::Previous => User::Rollback(service),
+            Source::Release(Typed { metadata, .. }) => User::Release {
+                name: metadata.name.clone(),
+                application: metadata.labels.get(LABEL_STACK).cloned().unwrap_or_default(),
+                service,
+            },
+        }
     }
 }
 
 /// Returns the current specs first.
-fn users(state: &State) -> impl Iterator<Item = User<'_>> {
-    let current = state.services().iter().map(|service| {
-        let kind = if state.jobs().contains(service.id.as_str()) { "job" } else { "service" };
-        User { kind, spec: &service.spec, service: Some(service) }
+fn referrers(state: &State) -> impl Iterator<Item = Referrer<'_>> {
+    let services = || state.services().iter().map(|service| &**service);
+    let current =
+        services().map(|service| Referrer { spec: &service.spec, source: Source::Current(service) });
+    let previous = services().filter_map(|service| service.previous_spec.as_deref());
+    let released = state.resources().all::<Release>().flat_map(|release| {
+        release.spec.services.values().map(move |spec| Referrer { spec, source: Source::Release(release) })
     });
-    let previous = state.services().iter().filter_map(|service| service.previous_spec.as_deref());
-    let released = state.resources().all::<Release>().flat_map(|release| release.spec.services.values());
-    current
-        .chain(previous.map(|spec| User { kind: "a rollback of", spec, service: None }))
-        .chain(released.map(|spec| User { kind: "a release of", spec, service: None }))
+    current.chain(previous.map(|spec| Referrer { spec, source: Source::Previous })).chain(released)
 }
 
 /// Returns the users of the names that a node has, whether they are those of images or of volumes.
@@ -62,13 +141,13 @@ pub fn all(state: &State, node: &NodeId, names: &BTreeSet<String>) -> Users {
 fn images(state: &State, names: &BTreeSet<String>) -> Users {
     // A hundred thousand jobs have only a few images.
     let (mut found, mut seen) = (Users::new(), HashSet::new());
-    for user in users(state) {
-        let Some(container) = &user.spec.task_template.container_spec else { continue };
+    for referrer in referrers(state) {
+        let Some(container) = &referrer.spec.task_template.container_spec else { continue };
         // With an id, the name is not used, and may belong to a newer image by now.
         let image = if container.image_id.is_empty() { &container.image } else { &container.image_id };
         let images = container.mounted_images().chain([image.as_str()]).filter(|image| seen.insert(*image));
         for name in images.flat_map(forms).filter(|name| names.contains(name)) {
-            found.entry(name).or_insert_with(|| user.to_string());
+            found.entry(name).or_insert_with(|| referrer.user(state));
         }
     }
     found
@@ -84,7 +163,7 @@ fn forms(text: &str) -> Vec<String> {
 }
 
 /// Which users of a volume count.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub enum Scope {
     /// All, including rollbacks, replicas that were scaled away, and services that use another node's volume.
     All,
@@ -95,10 +174,11 @@ pub enum Scope {
 /// Returns the users of a node's volumes.
 pub fn volumes(state: &State, node: &NodeId, names: &BTreeSet<String>, scope: Scope) -> Users {
     let hostname = state.node(node).map_or("", |node| &node.description.hostname);
+    let records = (scope == Scope::Current).then(|| RecordIndex::new(state));
     let (mut found, no_id) = (Users::new(), ServiceId::default());
-    for user in users(state).filter(|user| scope == Scope::All || user.service.is_some()) {
-        let spec = user.spec;
-        let anonymous = user.service.map_or(&[][..], |service| &service.anonymous_volumes);
+    for referrer in referrers(state).filter(|referrer| scope == Scope::All || referrer.service().is_some()) {
+        let spec = referrer.spec;
+        let anonymous = referrer.service().map_or(&[][..], |service| &service.anonymous_volumes);
         if spec.task_template.mounts().is_empty() && anonymous.is_empty() {
             continue;
         }
@@ -112,24 +192,38 @@ pub fn volumes(state: &State, node: &NodeId, names: &BTreeSet<String>, scope: Sc
             .filter_map(|mount| replica.pattern(mount, node.as_str(), hostname));
         let patterns = named.chain(anonymous.iter().map(|path| replica.anonymous_volumes().pattern(path)));
         for (name, slot) in patterns.flat_map(|pattern| pattern.matches(names)) {
-            let is_current = || {
-                !is_scaled_away(state, user, slot)
-                    && (replica.slot == 0 || !state.node(node).is_some_and(|node| is_copy(state, node, name)))
+            let is_current = |records: &RecordIndex<'_>| {
+                let is_copy = || state.node(node).is_some_and(|node| records.is_copy(node, name));
+                !is_scaled_away(state, referrer, slot.max(owning_slot(records, node, name)))
+                    && (replica.slot == 0 || !is_copy())
             };
-            if !found.contains_key(name) && (scope == Scope::All || is_current()) {
-                found.insert(name.clone(), user.to_string());
+            if !found.contains_key(name) && records.as_ref().is_none_or(is_current) {
+                found.insert(name.clone(), referrer.user(state));
             }
         }
     }
     found
 }
 
-fn is_scaled_away(state: &State, user: User<'_>, slot: u64) -> bool {
-    let has_task = |service: &Service| state.tasks_of_service(&service.id).any(|task| task.slot == slot);
-    matches!(user.spec.mode, ServiceMode::Replicated { replicas } if (1..slot).contains(&replicas))
-        && user.kind == "service"
-        && !is_scaled(user.spec)
-        && !user.service.is_some_and(has_task)
+/// Returns the slot that has a node's volume to itself, as in the record `VOLUME@SLOT`, or else 0.
+fn owning_slot(records: &RecordIndex<'_>, node: &NodeId, name: &str) -> u64 {
+    let here = records.get(name).iter().filter(|record| record.spec.node_id == *node);
+    here.map(|record| Volume::slot_of(&record.metadata.name).unwrap_or(0)).min().unwrap_or(0)
+}
+
+fn is_scaled_away(state: &State, referrer: Referrer<'_>, slot: u64) -> bool {
+    let Some(service) = referrer.service() else { return false };
+    matches!(service.spec.mode, ServiceMode::Replicated { replicas } if (1..slot).contains(&replicas))
+        && !state.jobs().contains(service.id.as_str())
+        && !is_scaled(&service.spec)
+        && !state.tasks_of_service(&service.id).any(|task| task.slot == slot)
+}
+
+/// Returns the services and jobs that prevent the removal of a volume's record.
+pub(crate) fn volume_record(state: &State, name: &str) -> Vec<User> {
+    let Some(record) = state.resources().get::<Volume>(name) else { return Vec::new() };
+    let names = [Volume::name_of(name).to_owned()].into();
+    volumes(state, &record.spec.node_id, &names, Scope::Current).into_values().collect()
 }
 
 /// Decides which of its volumes a node may remove. Returns the changes that remove their records, and the users of
@@ -140,30 +234,50 @@ pub fn release_volumes(
     names: &BTreeSet<String>,
     scope: Scope,
 ) -> (Vec<Change>, Users) {
-    let users = volumes(state, node, names, scope);
-    let here = state.node(node);
-    let is_released = |record: &Typed<'_, Volume>| {
-        let (name, bound) = (Volume::name_of(&record.metadata.name), record.spec);
-        if !names.contains(name) || users.contains_key(name) {
-            return false;
+    let (users, records) = (volumes(state, node, names, scope), RecordIndex::new(state));
+    let mut changes = Vec::new();
+    for name in names.iter().filter(|name| !users.contains_key(*name)) {
+        for record in records.get(name) {
+            let is_obsolete = is_on_node(state, node, name, record.spec) || is_abandoned(state, *record);
+            if is_obsolete && !leaves_stale_copy(state, &records, node, name, record.spec) {
+                changes.push(Change::delete(ObjectRef::Resource(record.raw.key())));
+            }
         }
-        let has_it = |node: &Node| matches!(reported(node, name), Some(LocalVolume::Data(id)) if *id == bound.id || bound.id.is_empty());
-        let is_here = bound.node_id == *node || !bound.id.is_empty() && here.is_some_and(|node| has_it(node));
-        let is_gone =
-            || state.node(&bound.node_id).is_some_and(|node| node.volumes.is_some() && !has_it(node));
-        // Without the record, the next service would take a stale copy for its data.
-        let is_left = |other: &Arc<Node>| {
-            other.id != *node
-                && matches!(reported(other, name), Some(LocalVolume::Data(id)) if *id != bound.id || id.is_empty())
-                && !records(state, name).any(|it| it.spec.node_id == other.id)
-        };
-        (is_here
-            || is_gone()
-                && !bound.id.is_empty()
-                && volumes(state, &bound.node_id, &[name.to_owned()].into(), Scope::Current).is_empty())
-            && !state.nodes().iter().any(is_left)
-    };
-    let released = state.resources().all::<Volume>().filter(is_released);
-    let changes = released.map(|record| Change::delete(ObjectRef::Resource(record.raw.key()))).collect();
+    }
     (changes, users)
+}
+
+/// Whether a record is for the volume of this node. A machine that has joined again has another node id.
+fn is_on_node(state: &State, node: &NodeId, name: &str, bound: &Volume) -> bool {
+    bound.node_id == *node || state.node(node).is_some_and(|node| has_recorded_data(node, name, bound))
+}
+
+/// Whether the data of a record is gone from its node, and no service waits for it.
+fn is_abandoned(state: &State, record: Typed<'_, Volume>) -> bool {
+    let (name, bound) = (Volume::name_of(&record.metadata.name), record.spec);
+    let lacks_data = |node: &Arc<Node>| node.volumes.is_some() && !has_recorded_data(node, name, bound);
+    !bound.id.is_empty()
+        && state.node(&bound.node_id).is_some_and(lacks_data)
+        && volume_record(state, &record.metadata.name).is_empty()
+}
+
+/// Whether another node has data under the name that no record accounts for. Without the record, the next service
+/// would take that for its data.
+fn leaves_stale_copy(
+    state: &State,
+    records: &RecordIndex<'_>,
+    node: &NodeId,
+    name: &str,
+    bound: &Volume,
+) -> bool {
+    state.nodes().iter().any(|other| {
+        other.id != *node
+            && data_id(other, name).is_some()
+            && !has_recorded_data(other, name, bound)
+            && !records.get(name).iter().any(|record| record.spec.node_id == other.id)
+    })
+}
+
+fn has_recorded_data(node: &Node, name: &str, bound: &Volume) -> bool {
+    !bound.id.is_empty() && data_id(node, name) == Some(bound.id.as_str())
 }

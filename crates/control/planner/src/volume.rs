@@ -18,6 +18,7 @@ use gantry_model::task::{Task, TaskState, TaskVolume};
 use gantry_model::task_volume::{LocalVolume, inventory_key};
 use gantry_resources::volume::Volume;
 use gantry_resources::{RawResource, Resource};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Limits for the anonymous volumes of a service. Images and nodes are not trusted.
@@ -101,6 +102,14 @@ fn record<'s>(state: &'s State, name: &str) -> Option<&'s Volume> {
 /// Returns what a node has reported under a volume's name.
 pub fn reported<'n>(node: &'n Node, name: &str) -> Option<&'n LocalVolume> {
     node.volumes.as_ref()?.get(&inventory_key(name))
+}
+
+/// Returns the id of the data that a node has under a volume's name. It is empty if no task has used the data.
+pub(crate) fn data_id<'n>(node: &'n Node, name: &str) -> Option<&'n str> {
+    match reported(node, name)? {
+        LocalVolume::Data(id) => Some(id.as_str()),
+        LocalVolume::Portable | LocalVolume::Empty => None,
+    }
 }
 
 /// Returns the mount points of a service's anonymous volumes, except those at which `template` mounts something else.
@@ -250,7 +259,7 @@ fn node_of<'s>(state: &'s State, task: &Task, need: &Need) -> Result<Option<&'s 
         Some(bound) if !is_void(state, need, bound) => bound,
         _ => return unrecorded(state, task, need),
     };
-    let has_data = |node: &&Arc<Node>| matches!(reported(node, &need.name), Some(LocalVolume::Data(id)) if *id == bound.id);
+    let has_data = |node: &&Arc<Node>| data_id(node, &need.name) == Some(bound.id.as_str());
     let Some(node) = state.node(&bound.node_id) else {
         // A machine that joins again has a new id, but the same disk.
         let mut holders = state.nodes().iter().filter(has_data).filter(|_| !bound.id.is_empty());
@@ -289,9 +298,8 @@ fn is_void(state: &State, need: &Need, bound: &Volume) -> bool {
 
 /// Looks for a volume that existed before its record: a user has created or restored it, or an earlier release.
 fn unrecorded<'s>(state: &'s State, task: &Task, need: &Need) -> Result<Option<&'s Arc<Node>>, Unavailable> {
-    let key = inventory_key(&need.name);
     let has_data = |node: &&Arc<Node>| {
-        matches!(node.volumes.as_ref().and_then(|all| all.get(&key)), Some(LocalVolume::Data(_)))
+        data_id(node, &need.name).is_some()
             && !records(state, &need.name)
                 .any(|it| it.spec.node_id == node.id && it.metadata.name != need.record)
     };
@@ -346,15 +354,39 @@ pub(crate) fn bound_node<'s>(state: &'s State, name: &str) -> Option<&'s NodeId>
     record(state, name).filter(|bound| !is_void(state, &need, bound)).map(|bound| &bound.node_id)
 }
 
-/// Whether a node's volume is a spare copy: its name is bound to another node, which has other data under that name.
-pub fn is_copy(state: &State, node: &Node, name: &str) -> bool {
-    let Some(LocalVolume::Data(own)) = reported(node, name) else { return false };
-    let bound = record(state, name).filter(|bound| bound.node_id != node.id);
-    let bound = bound.and_then(|bound| reported(state.node(&bound.node_id)?, name));
-    // A machine that has joined again is in the cluster twice, with the same volume.
-    matches!(bound, Some(LocalVolume::Data(other)) if other != own || own.is_empty())
-        && !records(state, name)
-            .any(|record| record.spec.node_id == node.id || !own.is_empty() && record.spec.id == *own)
+/// All records by the name of their volume, for callers that ask about many volumes.
+pub struct RecordIndex<'s> {
+    state: &'s State,
+    by_name: HashMap<&'s str, Vec<Typed<'s, Volume>>>,
+}
+
+impl<'s> RecordIndex<'s> {
+    /// Reads all records once.
+    pub fn new(state: &'s State) -> Self {
+        let mut by_name: HashMap<&'s str, Vec<Typed<'s, Volume>>> = HashMap::new();
+        for record in state.resources().all::<Volume>() {
+            by_name.entry(Volume::name_of(&record.metadata.name)).or_default().push(record);
+        }
+        Self { state, by_name }
+    }
+
+    /// Returns all records of a volume name.
+    pub(crate) fn get(&self, name: &str) -> &[Typed<'s, Volume>] {
+        self.by_name.get(name).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// Whether a node's volume is a spare copy: its name is bound to another node, which has other data under that name.
+    pub fn is_copy(&self, node: &Node, name: &str) -> bool {
+        let Some(own) = data_id(node, name) else { return false };
+        let bound = record(self.state, name).filter(|bound| bound.node_id != node.id);
+        let other = bound.and_then(|bound| data_id(self.state.node(&bound.node_id)?, name));
+        // A machine that has joined again is in the cluster twice, with the same volume.
+        other.is_some_and(|other| other != own || own.is_empty())
+            && !self
+                .get(name)
+                .iter()
+                .any(|it| it.spec.node_id == node.id || !own.is_empty() && it.spec.id == own)
+    }
 }
 
 /// Returns a task that uses a volume on a node that is up, and its node.

@@ -39,6 +39,11 @@ impl Volume {
         format!("{volume}@{slot}")
     }
 
+    /// Returns the slot of a [`Self::replica_record`] or a [`Self::slot_record`].
+    pub fn slot_of(record: &str) -> Option<u64> {
+        record.split_once('@')?.1.rsplit('.').next()?.parse().ok()
+    }
+
     /// Returns the name of the volume that a record is for.
     pub fn name_of(record: &str) -> &str {
         record.split_once('@').map_or(record, |(volume, _)| volume)

@@ -6,7 +6,7 @@ use crate::proto::Payload;
 use crate::proto::dispatcher_client::DispatcherClient;
 use crate::proto::images_client::ImagesClient;
 use crate::rpc::dial::MAX_MESSAGE_BYTES;
-use gantry_planner::usage::{Scope, Users};
+use gantry_planner::usage::{Descriptions, Scope};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -38,7 +38,7 @@ async fn in_time<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::time::timeout(REQUEST_TIMEOUT, call).await.map_err(|_| Error::unavailable("no manager answers"))?
 }
 
-fn users(reply: &Payload) -> Result<Users> {
+fn users(reply: &Payload) -> Result<Descriptions> {
     crate::json::from_slice(&reply.data)
         .map_err(|error| Error::from_cause("read the manager's answer", &error))
 }
@@ -64,7 +64,11 @@ impl Agent {
         Ok(())
     }
 
-    pub(crate) async fn release_volumes(&self, names: &BTreeSet<String>, scope: Scope) -> Result<Users> {
+    pub(crate) async fn release_volumes(
+        &self,
+        names: &BTreeSet<String>,
+        scope: Scope,
+    ) -> Result<Descriptions> {
         let (request, only_names) = (payload(&(names, scope))?, payload(names)?);
         let reply = self.calls().call(|channel| {
             let (request, only_names) = (request.clone(), only_names.clone());
@@ -83,7 +87,7 @@ impl Agent {
         users(in_time(reply).await?.get_ref())
     }
 
-    pub(crate) async fn users(&self, names: &BTreeSet<String>) -> Result<Users> {
+    pub(crate) async fn users(&self, names: &BTreeSet<String>) -> Result<Descriptions> {
         let request = payload(names)?;
         let reply = self.calls().call(|channel| {
             let request = request.clone();

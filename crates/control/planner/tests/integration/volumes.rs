@@ -11,7 +11,7 @@ use gantry_model::service::{
 };
 use gantry_model::task::{Task, TaskState};
 use gantry_model::task_volume::{CACHE_LABEL, LocalVolume, inventory_key};
-use gantry_planner::usage::{self, Scope};
+use gantry_planner::usage::{self, Scope, User};
 use gantry_planner::{Change, Object, ObjectRef, kinds, validate};
 use gantry_resources::application::LABEL_STACK;
 use gantry_resources::volume::Volume;
@@ -153,7 +153,7 @@ fn a_volume_is_found_on_a_machine_that_has_joined_again() {
     assert!(reason(&world).contains("no longer in the cluster"), "{}", world.table());
     report(&mut world, 3, "data", LocalVolume::Data("1".into()));
     let users = usage::volumes(&world.state, &node(3), &["data".to_owned()].into(), Scope::Current);
-    assert_eq!(users["data"], "service db", "it is not a spare copy");
+    assert_eq!(users["data"], User::Service("db".into()), "it is not a spare copy");
     world.until("it runs", |world| nodes_of(world, &db) == [node(3)]);
 }
 
@@ -206,6 +206,26 @@ fn force_removes_only_volumes_that_no_service_would_mount() {
         |node: &NodeId, scope| Vec::from_iter(usage::volumes(&world.state, node, &names, scope).into_keys());
     let other = if home == node(1) { node(2) } else { node(1) };
     assert_eq!(kept(&other, Scope::Current), [""; 0]);
+}
+
+#[test]
+fn force_removes_the_own_volume_of_a_spread_replica_that_was_scaled_away() {
+    let mut world = World::new(2);
+    let mut spec = with_volumes("db", 2, &["data"]);
+    spec.task_template.placement.max_replicas = 1;
+    let db = run(&mut world, spec);
+    let homes = nodes_of(&world, &db);
+    let release = |world: &World, node: &NodeId| {
+        let (changes, users) =
+            usage::release_volumes(&world.state, node, &["data".to_owned()].into(), Scope::Current);
+        (changes.len(), serde_json::to_string(&users).expect("JSON"))
+    };
+    let refused = (0, r#"{"data":"service db"}"#.to_owned());
+    assert_eq!(release(&world, &homes[1]), refused);
+    world.update(&db, |spec| spec.mode = ServiceMode::Replicated { replicas: 1 });
+    world.steps(30);
+    assert_eq!(release(&world, &homes[0]), refused);
+    assert_eq!(release(&world, &homes[1]), (1, "{}".to_owned()));
 }
 
 #[test]

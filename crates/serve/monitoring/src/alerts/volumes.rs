@@ -5,7 +5,7 @@ use gantry_model::node::Node;
 use gantry_model::task::{PendingCause, Task};
 use gantry_model::task_volume::inventory_key;
 use gantry_planner::State;
-use gantry_planner::volume::is_copy;
+use gantry_planner::volume::RecordIndex;
 use gantry_resources::volume::Volume;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -31,10 +31,10 @@ pub fn evaluate(state: &State) -> Vec<Alert> {
 fn duplicates(state: &State) -> Vec<Alert> {
     let names = state.resources().all::<Volume>().map(|record| record.metadata.name.as_str());
     let names: HashMap<String, &str> = names.map(|name| (inventory_key(name), name)).collect();
-    let mut copies = BTreeMap::<&str, Vec<&str>>::new();
+    let (records, mut copies) = (RecordIndex::new(state), BTreeMap::<&str, Vec<&str>>::new());
     for node in state.nodes().sorted() {
         for name in node.volumes.iter().flat_map(|all| all.keys()).filter_map(|key| names.get(key).copied()) {
-            if is_copy(state, node, name) && !is_used_by_global_task(state, node, name) {
+            if records.is_copy(node, name) && !is_used_by_global_task(state, node, name) {
                 copies.entry(name).or_default().push(&node.description.hostname);
             }
         }
