@@ -20,6 +20,8 @@ const CLUSTER_CASES: &[Case<Nodes>] = &[
 
 const APPLICATION_CASES: &[Case<Fixture>] = &[
     case("prune and rm spare the volumes and images of a stopped application", prune),
+    full("prune, rm and down spare the networks and secrets that others need", shared_objects),
+    full("container prune spares the container of a task that is about to start", prepared_container),
     full("a container and its successor never write at once", one_writer),
 ];
 
@@ -333,6 +335,46 @@ fn prune(fixture: &Fixture) {
     assert_eq!(fixture.gantry().ok("volume ls --cluster -q"), "");
     docker.ok("image prune -af");
     assert_eq!(docker.ok("images -aq"), "");
+}
+
+fn shared_objects(fixture: &Fixture) {
+    let (docker, gantry) = (fixture.nodes.docker(1), fixture.gantry());
+    docker.ok("network create lan");
+    let base = "name: base
+services: {proxy: {image: sample:1, secrets: [word]}}
+secrets: {word: {environment: PATH}}";
+    gantry.ok(&format!("up -f {}", fixture.write("base.yaml", base).display()));
+    let secret = docker.ok("secret ls --format {{.Name}}");
+    fixture.up(&format!(
+        "services: {{web: {{image: sample:1, networks: [lan, base_default], secrets: [word]}}}}
+networks: {{lan: {{external: true}}, base_default: {{external: true}}}}
+secrets: {{word: {{external: true, name: {secret}}}}}"
+    ));
+    fixture.up("services: {web: {image: sample:1}}");
+    fixture.done(&["stop"]);
+    docker.ok("system prune -f");
+    assert!(docker.fails("network rm lan").err.contains("in use by a release of app_web"));
+    let down = gantry.try_run(["down", "-p", "base"]);
+    let kept = ["network base_default stays".to_owned(), format!("secret {secret} stays")];
+    assert!(down.code == 0 && kept.iter().all(|line| down.err.contains(line)), "{down:?}");
+    fixture.done(&["rollback", "1"]);
+    fixture.done(&["down"]);
+    gantry.ok("down -p base");
+    docker.ok("network rm lan");
+    assert_eq!(docker.ok("secret ls -q") + &docker.ok("network ls -q --filter name=base_default"), "");
+}
+
+fn prepared_container(fixture: &Fixture) {
+    fixture.ensure_swarm();
+    let docker = fixture.nodes.docker(1);
+    docker.ok("service create -d --no-resolve-image --name late --restart-delay 1h sample:1 busybox false");
+    let prepared = wait::until("the next task is prepared", WAIT_TIMEOUT, || {
+        let [ended, created] =
+            ["exited", "created"].map(|it| docker.ok(&format!("ps -aq --filter status={it}")));
+        wait::that(!ended.is_empty() && !created.is_empty(), "it is not").map(|()| created)
+    });
+    docker.ok("container prune -f");
+    assert_eq!(docker.ok("ps -aq"), prepared);
 }
 
 fn one_writer(fixture: &Fixture) {

@@ -92,17 +92,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "gantry-controllers",
-        &[
-            "model",
-            "planner",
-            "task",
-            "router",
-            "cluster",
-            "http-client",
-            "telemetry",
-            "executor",
-            "resources",
-        ],
+        &["model", "planner", "task", "cluster", "http-client", "telemetry", "executor", "resources"],
     ),
     (
         "gantry-gc",

@@ -73,6 +73,8 @@ configs: {page: {external: true}}
     wait::until("the first container runs", WAIT_TIMEOUT, || {
         wait::that(docker.ok("ps --format {{.Names}}") == "app-db-1", "it does not")
     });
+    assert!(docker.fails("config rm page").err.contains("needed for a rollback"));
+    bench.gantry().ok("resource rm release app.release-1");
     docker.ok("config rm page");
     docker.ok("config create page /etc/passwd");
     docker.ok("exec app-db-1 touch /ready");

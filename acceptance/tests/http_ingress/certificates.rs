@@ -172,7 +172,7 @@ pub fn bring(nodes: &Nodes, host: &str) -> PathBuf {
 }
 
 fn brought(nodes: &Nodes) {
-    let _own = nodes.service("own").flags("--label gantry.http.host=own.example").create();
+    let own = nodes.service("own").flags("--label gantry.http.host=own.example").create();
     bring(nodes, "own.example");
     let plain = nodes
         .service("plain")
@@ -180,5 +180,7 @@ fn brought(nodes: &Nodes) {
         .create();
     answers(nodes, "plain.example");
     drop(plain);
+    assert!(nodes.docker(1).fails("secret rm own.example").err.contains("only certificate for own.example"));
+    drop(own);
     nodes.docker(1).ok("secret rm own.example");
 }

@@ -12,7 +12,7 @@ pub const CASES: &[Case<Nodes>] =
 fn each_kind(nodes: &Nodes) {
     let calls = python::service(nodes, "calls", "calls.py");
     let labels = "--label gantry.http.host=calls.example --label gantry.http.scheme=h2c";
-    let _calls = calls.flags(labels).flags("--label gantry.http.port=50051").create();
+    let calls = calls.flags(labels).flags("--label gantry.http.port=50051").create();
     let address = nodes.address(2).to_string();
     wait::until("the host is known", WAIT_TIMEOUT, || {
         match crate::http_ingress::ask(nodes, 2, "calls.example", "") {
@@ -23,5 +23,6 @@ fn each_kind(nodes: &Nodes) {
     wait::stdout(python::visit("calls.py").args([&address, "calls.example"]));
     let certificate = certificates::bring(nodes, "calls.example");
     wait::stdout(python::visit("calls.py").args([&address, "calls.example"]).arg(certificate));
+    drop(calls);
     nodes.docker(1).ok("secret rm calls.example");
 }

@@ -384,10 +384,12 @@ fn foreign_config(site: &Fixture) {
         std::fs::write(&file, text).expect("a file");
         a.ok(&format!("up -f {}", file.display()));
     }
+    has(&a.fails("config rm page").err, &["needed for a rollback"]);
+    a.ok("service rm blog_web");
     a.ok("config rm page");
-    has(&site.cli(1).fails("rollback -p blog").err, &["its config page was removed", "gantry up"]);
+    has(&site.cli(1).fails("rollback -p blog 1").err, &["its config page was removed", "gantry up"]);
     b.ok("config create page /etc/passwd");
-    has(&site.cli(1).fails("rollback -p blog").err, &["one of another owner has its name"]);
+    has(&site.cli(1).fails("rollback -p blog 1").err, &["one of another owner has its name"]);
     a.ok("down -p blog");
 }
 

@@ -100,7 +100,8 @@ impl Cluster {
         self.manager()?.current_state().await
     }
 
-    /// Returns the services, jobs and releases that need these images and volumes of this node. Any node may ask.
+    /// Returns the services, jobs and releases that need these images, volumes and networks (`node/NAME`) of this node.
+    /// Any node may ask.
     ///
     /// # Errors
     ///

@@ -8,17 +8,14 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use gantry_cluster::controller::{Controller, Step, StoreWatch, Tasks, Term};
 use gantry_cluster::{Cluster, ErrorKind};
-use gantry_executor::certificates::certificates;
+use gantry_executor::certificates::{certificates, secure_hosts};
 use gantry_http_client::Config;
 use gantry_model::error::chain;
-use gantry_model::http_ingress::{
-    self, ACME_LABEL, CERTIFICATE_LABEL, CHALLENGE_HOST_LABEL, CHALLENGE_LABEL,
-};
+use gantry_model::http_ingress::{ACME_LABEL, CERTIFICATE_LABEL, CHALLENGE_HOST_LABEL, CHALLENGE_LABEL};
 use gantry_model::secret::DataSpec;
 use gantry_planner::acme::{PlaceOrder, decide};
 use gantry_planner::{Ids, State};
 use gantry_resources::certificate::{Certificate, CertificateStatus};
-use gantry_router::labels;
 use http_body_util::BodyExt;
 use instant_acme::{
     Account, AccountCredentials, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeType, HttpClient,
@@ -157,11 +154,8 @@ async fn place(acme: Arc<Acme>, PlaceOrder { host, failures }: PlaceOrder) {
 
 /// The hosts for which services want a certificate.
 fn hosts(state: &State) -> Vec<String> {
-    let mut hosts: Vec<String> = state
-        .persistent_services()
-        .filter(|service| http_ingress::uses_http_ingress(&service.spec))
-        .flat_map(|service| labels::secure_hosts(&service.spec.name, http_ingress::labels(&service.spec)))
-        .collect();
+    let mut hosts: Vec<String> =
+        state.persistent_services().flat_map(|service| secure_hosts(&service.spec)).collect();
     hosts.sort_unstable();
     hosts.dedup();
     hosts

@@ -1,7 +1,8 @@
 //! The certificates of the HTTP ingress, which are secrets with a label.
 
-use gantry_model::http_ingress::{ACME_LABEL, CERTIFICATE_LABEL};
+use gantry_model::http_ingress::{self, ACME_LABEL, CERTIFICATE_LABEL};
 use gantry_model::secret::Secret;
+use gantry_model::service::ServiceSpec;
 use gantry_planner::State;
 use gantry_planner::acme::StoredCertificate;
 
@@ -26,4 +27,12 @@ pub fn certificates(state: &State) -> Vec<StoredCertificate> {
     let secrets = state.secrets().iter();
     let certificates = secrets.filter(|secret| secret.spec.labels.contains_key(CERTIFICATE_LABEL));
     certificates.filter_map(|secret| read(secret)).collect()
+}
+
+/// The hosts for which a service needs a certificate.
+pub fn secure_hosts(spec: &ServiceSpec) -> Vec<String> {
+    if !http_ingress::uses_http_ingress(spec) {
+        return Vec::new();
+    }
+    gantry_router::labels::secure_hosts(&spec.name, http_ingress::labels(spec))
 }

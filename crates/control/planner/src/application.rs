@@ -13,7 +13,7 @@ mod rollout;
 mod service_state;
 
 pub use deployer::Deployer;
-pub use releases::{check_config_removal, check_secret_removal, releases};
+pub use releases::releases;
 pub use rollout::with_progress;
 
 use crate::change::Change;

@@ -14,7 +14,7 @@
 //! | [`assignment`] | what one node needs to know |
 //! | [`status`] | the task counts of a service in lists; whether a task serves requests |
 //! | [`volume`] | the node that has the data of a task |
-//! | [`usage`] | which images and volumes must not be removed |
+//! | [`usage`] | which images, volumes, networks, secrets and configs must not be removed |
 //! | [`autoscaler`] | how many tasks a service needs for what is asked of it |
 //! | [`schedule`] | times by the clock |
 //! | [`job`] | the runs of jobs |

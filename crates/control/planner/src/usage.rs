@@ -1,10 +1,12 @@
-//! Which images and volumes the cluster still needs. Garbage collection, `prune` and `rm` all ask here.
+//! Which images, volumes, networks, secrets and configs the cluster still needs. Garbage collection, `prune`, `rm` and
+//! `down` all ask here.
 //!
 //! A node knows only its own containers. It knows nothing of a service without tasks, of a job between two runs, or of
 //! what a rollback would start. It asks about the names that it has, and learns nothing about others.
 
+use crate::acme::StoredCertificate;
 use crate::change::Change;
-use crate::object::ObjectRef;
+use crate::object::{ClusterNetwork, ObjectRef};
 use crate::resource::Typed;
 use crate::state::State;
 use crate::volume::{RecordIndex, data_id};
@@ -12,11 +14,14 @@ use gantry_model::http_ingress::is_scaled;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Node;
 use gantry_model::reference::Reference;
-use gantry_model::service::{Service, ServiceMode, ServiceSpec};
+use gantry_model::secret::{Config, Secret};
+use gantry_model::service::{ContainerSpec, NetworkAttachmentConfig, Service, ServiceMode, ServiceSpec};
 use gantry_model::task_volume::Replica;
+use gantry_model::time::Time;
 use gantry_resources::application::LABEL_STACK;
 use gantry_resources::release::Release;
 use gantry_resources::volume::Volume;
+use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
@@ -56,6 +61,23 @@ impl User {
             | Self::Job(service)
             | Self::Rollback(service)
             | Self::Release { service, .. } => service,
+        }
+    }
+
+    /// Whether it needs the object as it is now, and not only after a rollback.
+    pub fn is_current(&self) -> bool {
+        matches!(self, Self::Service(_) | Self::Job(_))
+    }
+
+    /// Whether it prevents the removal of a network, secret or config, which cannot be forced.
+    ///
+    /// A previous spec does not, because Docker's users rotate a secret with `service update` and `secret rm`. Neither
+    /// does a release of an application without services: `docker stack rm` removes those first, and knows no releases.
+    pub fn prevents_removal(&self, state: &State) -> bool {
+        match self {
+            Self::Service(_) | Self::Job(_) => true,
+            Self::Rollback(_) => false,
+            Self::Release { application, .. } => state.services_of_stack(application).next().is_some(),
         }
     }
 }
@@ -130,11 +152,97 @@ fn referrers(state: &State) -> impl Iterator<Item = Referrer<'_>> {
     current.chain(previous.map(|spec| Referrer { spec, source: Source::Previous })).chain(released)
 }
 
-/// Returns the users of the names that a node has, whether they are those of images or of volumes.
+/// Returns the users of the names that a node has, whether they are those of images, of volumes, or of its own
+/// networks in the form `node/NAME`.
 pub fn all(state: &State, node: &NodeId, names: &BTreeSet<String>) -> Users {
     let mut users = volumes(state, node, names, Scope::All);
     users.append(&mut images(state, names));
+    users.append(&mut node_networks(state, names));
     users
+}
+
+fn node_networks(state: &State, names: &BTreeSet<String>) -> Users {
+    let asked = names.iter().filter(|name| name.starts_with(NetworkAttachmentConfig::NODE_LOCAL_PREFIX));
+    let first_user = |name: &String| {
+        let joined = referrers(state).filter(|referrer| joins(referrer.spec, name));
+        let user = joined.map(|referrer| referrer.user(state)).find(|user| user.prevents_removal(state))?;
+        Some((name.clone(), user))
+    };
+    asked.filter_map(first_user).collect()
+}
+
+fn joins(spec: &ServiceSpec, target: &str) -> bool {
+    spec.effective_networks().iter().any(|network| network.target == target)
+}
+
+/// Returns the users of a network of the cluster, services and jobs first.
+pub fn network(state: &State, network: &ClusterNetwork) -> impl Iterator<Item = User> {
+    let network = &network.network;
+    let refers =
+        move |spec: &ServiceSpec| joins(spec, network.id.as_str()) || joins(spec, &network.spec.name);
+    object_users(state, &network.spec.labels, network.created.parse().ok(), refers)
+}
+
+/// Returns the users of a secret, services and jobs first. For routes, see [`certificate`].
+pub fn secret(state: &State, secret: &Secret) -> impl Iterator<Item = User> {
+    let uses = move |container: &ContainerSpec| {
+        container
+            .secrets
+            .iter()
+            .any(|used| used.secret_id == secret.id || used.secret_name == secret.spec.name)
+    };
+    let refers = move |spec: &ServiceSpec| spec.task_template.container_spec.as_ref().is_some_and(uses);
+    object_users(state, &secret.spec.labels, secret.created_at, refers)
+}
+
+/// Returns the users of a config, services and jobs first.
+pub fn config(state: &State, config: &Config) -> impl Iterator<Item = User> {
+    let uses = move |container: &ContainerSpec| {
+        container
+            .configs
+            .iter()
+            .any(|used| used.config_id == config.id || used.config_name == config.spec.name)
+    };
+    let refers = move |spec: &ServiceSpec| spec.task_template.container_spec.as_ref().is_some_and(uses);
+    object_users(state, &config.spec.labels, config.created_at, refers)
+}
+
+/// A release refers to objects by name. It has no claim to another application's object that took the name later.
+fn object_users(
+    state: &State,
+    labels: &BTreeMap<String, String>,
+    created_at: Option<Time>,
+    refers: impl Fn(&ServiceSpec) -> bool,
+) -> impl Iterator<Item = User> {
+    let has_claim = move |referrer: &Referrer<'_>| match referrer.source {
+        Source::Current(_) | Source::Previous => true,
+        Source::Release(Typed { metadata, .. }) => {
+            created_at <= metadata.created_at || labels.get(LABEL_STACK) == metadata.labels.get(LABEL_STACK)
+        }
+    };
+    let referring = referrers(state).filter(move |referrer| refers(referrer.spec));
+    referring.filter(has_claim).map(move |referrer| referrer.user(state))
+}
+
+/// Returns a service and one of its hosts that has no other valid certificate than the one in this secret.
+///
+/// The caller parses the certificates and the routes: `hosts` returns those that a service serves with TLS. A
+/// certificate from an ACME server has no users, because the cluster orders it again.
+pub fn certificate(
+    state: &State,
+    secret: &str,
+    stored: &[StoredCertificate],
+    hosts: impl Fn(&ServiceSpec) -> Vec<String>,
+    now: Timestamp,
+) -> Option<(User, String)> {
+    let valid = || stored.iter().filter(move |certificate| certificate.until > now.as_second());
+    let own = valid().find(|certificate| certificate.secret == secret && certificate.renewed.is_none())?;
+    let depends =
+        |host: &String| own.covers(host) && !valid().any(|it| it.secret != secret && it.covers(host));
+    state.persistent_services().find_map(|service| {
+        let host = hosts(&service.spec).into_iter().find(depends)?;
+        Some((User::Service(service.spec.name.clone()), host))
+    })
 }
 
 /// Returns the users of images. `names` are familiar references, and ids with `sha256:`.

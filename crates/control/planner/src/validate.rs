@@ -20,6 +20,8 @@ pub use service::{returned_spec, service_spec, service_warnings};
 pub use swarm::swarm_spec;
 
 use crate::error::spec;
+use crate::usage::User;
+use std::collections::BTreeSet;
 
 /// The rule for names of services, networks and the cluster: each must be valid in a DNS name (SwarmKit's
 /// `validateAnnotations`).
@@ -36,6 +38,18 @@ fn check_dns_name(name: &str) -> Result<(), ValidationError> {
         return spec("name must be 63 characters or fewer");
     }
     Ok(())
+}
+
+/// Returns why an object cannot be removed if releases are among its users.
+fn needed_by_releases(kind: &str, name: &str, users: &[User]) -> Option<String> {
+    let releases = users.iter().filter_map(|user| match user {
+        User::Release { name, .. } => Some(name.as_str()),
+        User::Service(_) | User::Job(_) | User::Rollback(_) => None,
+    });
+    let releases = Vec::from_iter(releases.collect::<BTreeSet<_>>()).join(" ");
+    (!releases.is_empty()).then(|| {
+        format!("{kind} '{name}' is needed for a rollback: remove the releases first, with `gantry resource rm release {releases}`")
+    })
 }
 
 /// Whether a name is in use. Names that differ only in case would be one name in DNS.

@@ -2,12 +2,14 @@
 //! the local ones.
 
 use crate::daemon::Daemon;
+use gantry_api::error::ErrorKind;
 use gantry_api::network::{PeerInfo, ServiceInfo, ServiceTask};
 use gantry_cluster::LocalInfo;
 use gantry_http_server::ApiError;
 use gantry_model::id::NetworkId;
 use gantry_model::network::{Network, NetworkSpec};
 use gantry_model::task::{Task, TaskState};
+use gantry_planner::usage;
 use std::collections::BTreeMap;
 
 impl Daemon {
@@ -43,7 +45,16 @@ impl Daemon {
 
     /// Removes a network of the cluster.
     pub async fn remove_cluster_network(&self, network: &Network) -> Result<(), ApiError> {
-        Ok(self.cluster.remove_network(network.id.as_str()).await?)
+        let Err(error) = self.cluster.remove_network(network.id.as_str()).await else { return Ok(()) };
+        if error.kind != gantry_cluster::ErrorKind::FailedPrecondition {
+            return Err(error.into());
+        }
+        // `gantry down` waits for tasks that are leaving, but not for the services of others.
+        let state = self.cluster.state().await?;
+        let is_needed = state
+            .network(&network.id)
+            .is_some_and(|stored| usage::network(&state, stored).any(|user| user.prevents_removal(&state)));
+        Err(ApiError::from(error).of_kind(is_needed.then_some(ErrorKind::InUse)))
     }
 
     /// The nodes of an overlay network and, on request, its services.

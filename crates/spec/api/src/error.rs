@@ -27,6 +27,8 @@ pub enum ErrorKind {
     InvalidToken,
     /// Another deployment of the application is running, or was submitted since the client read the generation.
     DeploymentConflict,
+    /// A service, job or release needs the network, so a retry of its removal would not help.
+    InUse,
     /// A kind of a newer daemon.
     #[serde(other)]
     Unknown,

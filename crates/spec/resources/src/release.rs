@@ -2,7 +2,7 @@
 
 use crate::application::{Dependencies, DeploymentState};
 use crate::{FieldError, Metadata, Resource, from_value};
-use gantry_model::service::{ContainerSpec, ServiceSpec};
+use gantry_model::service::ServiceSpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -37,13 +37,6 @@ pub struct ReleaseStatus {
     pub state: DeploymentState,
     /// Why it did not succeed.
     pub reason: String,
-}
-
-impl Release {
-    /// Returns the container specs of its services.
-    pub fn containers(&self) -> impl Iterator<Item = &ContainerSpec> + Clone {
-        self.services.values().filter_map(|spec| spec.task_template.container_spec.as_ref())
-    }
 }
 
 impl Resource for Release {

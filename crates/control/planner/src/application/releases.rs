@@ -1,21 +1,18 @@
 //! Records releases, and removes what no release needs any more.
 
-use super::{Submission, services};
+use super::Submission;
 use crate::change::Change;
-use crate::error::{self, ValidationError};
 use crate::object::ObjectRef;
 use crate::resource::Typed;
 use crate::state::{State, upgrade};
-use crate::validate;
+use crate::usage;
+use gantry_model::http_ingress::CERTIFICATE_LABEL;
 use gantry_model::id::ResourceId;
-use gantry_model::secret::{Config, DataSpec, Secret};
-use gantry_model::service::ContainerSpec;
 use gantry_resources::application::{
     Application, DeploymentState, LABEL_STACK, is_part_of, without_added_labels,
 };
 use gantry_resources::release::{Release, ReleaseStatus};
 use gantry_resources::{RawResource, Resource, ResourceKey};
-use std::collections::BTreeSet;
 
 /// How many releases are kept. Unsuccessful ones are counted separately, so that they never displace a good one.
 const MAX_RELEASES: usize = 10;
@@ -110,66 +107,18 @@ pub(super) fn finish(state: &State) -> Vec<Change> {
     unfinished.flat_map(finish).collect()
 }
 
-/// Checks that no service or release uses a secret.
-pub fn check_secret_removal(state: &State, secret: &Secret) -> Result<(), ValidationError> {
-    validate::secret_remove(state, secret)?;
-    check_unreleased(state, "secret", &secret.spec, |container| {
-        container.secrets.iter().any(|used| used.secret_name == secret.spec.name)
-    })
-}
-
-/// Checks that no service or release uses a config.
-pub fn check_config_removal(state: &State, config: &Config) -> Result<(), ValidationError> {
-    validate::config_remove(state, config)?;
-    check_unreleased(state, "config", &config.spec, |container| {
-        container.configs.iter().any(|used| used.config_name == config.spec.name)
-    })
-}
-
-/// Only the object's own application can hold it, and only while it has services: `docker stack rm` removes those
-/// first, and knows nothing about releases.
-fn check_unreleased(
-    state: &State,
-    kind: &str,
-    data: &DataSpec,
-    uses: impl Fn(&ContainerSpec) -> bool,
-) -> Result<(), ValidationError> {
-    let Some(application) = data.labels.get(LABEL_STACK) else { return Ok(()) };
-    let users = releases(state, application).into_iter().filter(|it| it.spec.containers().any(&uses));
-    let names: Vec<&str> = users.map(|release| release.metadata.name.as_str()).collect();
-    if names.is_empty() || services(state, application).next().is_none() {
-        return Ok(());
-    }
-    let (name, names) = (&data.name, names.join(" "));
-    error::spec(format!(
-        "{kind} '{name}' is needed for a rollback: remove the releases first, with `gantry resource rm release {names}`"
-    ))
-}
-
 /// Returns the changes that remove the removable secrets and configs that no service, rollback or release needs.
 pub(super) fn remove_unused_data(state: &State, name: &str, application: &Application) -> Vec<Change> {
-    let specs = services(state, name)
-        .flat_map(|service| service.previous_spec.as_deref().into_iter().chain([&service.spec]));
-    let containers = specs.filter_map(|spec| spec.task_template.container_spec.as_ref());
-    let (mut secrets, mut configs) = (BTreeSet::new(), BTreeSet::new());
-    for container in
-        containers.chain(releases(state, name).into_iter().flat_map(|release| release.spec.containers()))
-    {
-        secrets.extend(container.secrets.iter().map(|secret| &secret.secret_name));
-        configs.extend(container.configs.iter().map(|config| &config.config_name));
-    }
+    let secrets = application.removable_secrets.iter().filter_map(|id| state.secret(id));
+    // Any route may use a certificate, and the planner cannot read its host names.
+    let secrets = secrets.filter(|secret| {
+        !secret.spec.labels.contains_key(CERTIFICATE_LABEL) && usage::secret(state, secret).next().is_none()
+    });
     let key_config = upgrade::needed_key_config(state, name);
-    configs.extend(&key_config);
-    // Services of other applications may use them, too.
-    let unused_secrets = application.removable_secrets.iter().filter_map(|id| state.secret(id));
-    let unused_secrets = unused_secrets
-        .filter(|it| !secrets.contains(&it.spec.name) && check_secret_removal(state, it).is_ok());
-    let unused_configs = application.removable_configs.iter().filter_map(|id| state.config(id));
-    let unused_configs = unused_configs
-        .filter(|it| !configs.contains(&it.spec.name) && check_config_removal(state, it).is_ok());
-    let unused_secrets = unused_secrets.map(|secret| ObjectRef::Secret(secret.id.clone()));
-    unused_secrets
-        .chain(unused_configs.map(|config| ObjectRef::Config(config.id.clone())))
-        .map(Change::delete)
-        .collect()
+    let configs = application.removable_configs.iter().filter_map(|id| state.config(id));
+    let configs = configs.filter(|config| {
+        key_config.as_ref() != Some(&config.spec.name) && usage::config(state, config).next().is_none()
+    });
+    let secrets = secrets.map(|secret| ObjectRef::Secret(secret.id.clone()));
+    secrets.chain(configs.map(|config| ObjectRef::Config(config.id.clone()))).map(Change::delete).collect()
 }

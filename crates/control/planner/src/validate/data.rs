@@ -1,9 +1,9 @@
 //! Checks of secrets and configs.
 
-use super::{ValidationError, is_taken, spec};
+use super::{ValidationError, is_taken, needed_by_releases, spec};
 use crate::state::State;
+use crate::usage::{self, User};
 use gantry_model::secret::{Config, DataSpec, Secret};
-use gantry_model::service::ContainerSpec;
 
 /// Largest secret, the same as in Docker.
 const MAX_SECRET: usize = 500 * 1024;
@@ -50,33 +50,27 @@ pub fn config_spec(
     Ok(wanted)
 }
 
-/// Checks that no service uses a secret.
+/// Checks that no service or release needs a secret.
 pub fn secret_remove(state: &State, secret: &Secret) -> Result<(), ValidationError> {
-    let uses = |container: &ContainerSpec| container.secrets.iter().any(|used| used.secret_id == secret.id);
-    check_unused(state, "secret", &secret.spec.name, uses)
+    check_unused(state, "secret", &secret.spec.name, usage::secret(state, secret))
 }
 
-/// Checks that no service uses a config.
+/// Checks that no service or release needs a config.
 pub fn config_remove(state: &State, config: &Config) -> Result<(), ValidationError> {
-    let uses = |container: &ContainerSpec| container.configs.iter().any(|used| used.config_id == config.id);
-    check_unused(state, "config", &config.spec.name, uses)
+    check_unused(state, "config", &config.spec.name, usage::config(state, config))
 }
 
 fn check_unused(
     state: &State,
     kind: &str,
     name: &str,
-    uses: impl Fn(&ContainerSpec) -> bool,
+    users: impl Iterator<Item = User>,
 ) -> Result<(), ValidationError> {
-    let mut services: Vec<String> = state
-        .services()
-        .iter()
-        .filter(|service| service.spec.task_template.container_spec.as_ref().is_some_and(&uses))
-        .map(|service| service.spec.name.clone())
-        .collect();
+    let users: Vec<User> = users.filter(|user| user.prevents_removal(state)).collect();
+    let mut services: Vec<&str> = users.iter().filter(|user| user.is_current()).map(User::service).collect();
     services.sort_unstable();
     match services.as_slice() {
-        [] => Ok(()),
+        [] => needed_by_releases(kind, name, &users).map_or(Ok(()), spec),
         [one] => spec(format!("{kind} '{name}' is in use by the following service: {one}")),
         several => {
             spec(format!("{kind} '{name}' is in use by the following services: {}", several.join(", ")))

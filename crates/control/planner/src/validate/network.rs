@@ -1,12 +1,13 @@
 //! Checks of networks.
 
-use super::{ValidationError, check_dns_name, is_taken, spec};
-use crate::allocator::{network_of, node_addresses, subnets_of, targets};
+use super::{ValidationError, check_dns_name, is_taken, needed_by_releases, spec};
+use crate::allocator::{is_reached_by_nodes, node_addresses, subnets_of};
 use crate::eligibility::is_named;
 use crate::index::is_live;
 use crate::object::ClusterNetwork;
 use crate::state::State;
 use crate::subnet::address_of;
+use crate::usage::{self, User};
 use gantry_model::network::{IpamConfig, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_model::task::Task;
@@ -181,22 +182,25 @@ fn check_subnet(state: &State, config: &mut IpamConfig) -> Result<(), Validation
 /// Checks that nothing uses a network.
 pub fn network_remove(state: &State, network: &ClusterNetwork) -> Result<(), ValidationError> {
     let id = &network.network.id;
-    for service in state.services().iter() {
-        if targets(service)
-            .iter()
-            .any(|target| network_of(state, &target.target).is_some_and(|used| used.network.id == *id))
-        {
-            return Err(ValidationError::Precondition(format!(
-                "network {id} is in use by service {}",
-                service.id
-            )));
-        }
-        if network.network.spec.ingress && crate::allocator::is_reached_by_nodes(&service.spec) {
-            return Err(ValidationError::Precondition(format!(
-                "ingress network cannot be removed because service {} depends on it",
-                service.id
-            )));
-        }
+    let users: Vec<User> =
+        usage::network(state, network).filter(|user| user.prevents_removal(state)).collect();
+    let current = users.iter().find(|user| user.is_current());
+    if let Some(service) = current.and_then(|user| state.service_named(user.service())) {
+        return Err(ValidationError::Precondition(format!(
+            "network {id} is in use by service {}",
+            service.id
+        )));
+    }
+    if let Some(reason) = needed_by_releases("network", &network.network.spec.name, &users) {
+        return Err(ValidationError::Precondition(reason));
+    }
+    if network.network.spec.ingress
+        && let Some(service) = state.services().iter().find(|service| is_reached_by_nodes(&service.spec))
+    {
+        return Err(ValidationError::Precondition(format!(
+            "ingress network cannot be removed because service {} depends on it",
+            service.id
+        )));
     }
     // As with Docker, a task that was told to stop does not keep the network in use. Neither does one that
     // will be told so because its service is gone.

@@ -26,6 +26,7 @@ mod store;
 mod teams;
 mod throughput;
 mod updates;
+mod usage;
 mod validation;
 mod volumes;
 mod world;

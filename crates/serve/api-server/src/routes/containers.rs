@@ -16,11 +16,13 @@ use gantry_api::container::{ContainersPruned, CreateBody, CreateResponse, Warnin
 use gantry_auth::resource::Resource;
 use gantry_auth::{PinnedId, Principal, admission};
 use gantry_engine::{CreateRequest, UpdateRequest};
+use gantry_executor::LABEL_TASK_ID;
 use gantry_http_server::{ApiError, JsonWithWarnings, Reply, RequestContext, stream};
-use gantry_model::container::{ReadOnlyDepth, Resources, StopTimeout};
+use gantry_model::container::{ContainerStatus, ReadOnlyDepth, Resources, StopTimeout};
 use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 pub(super) use lifecycle::size as lifecycle_size;
 pub(super) use view::{STORAGE_DRIVER, summary};
@@ -276,11 +278,21 @@ async fn update(
 
 async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&["until", "label", "label!"])?;
+    // A task's container that has not started yet is about to, for example when its predecessor has stopped.
+    let ended_tasks: BTreeSet<String> = daemon
+        .engine
+        .containers
+        .list()
+        .iter()
+        .filter(|view| matches!(view.state.status, ContainerStatus::Exited | ContainerStatus::Dead))
+        .filter_map(|view| view.spec.program.labels.get(LABEL_TASK_ID).cloned())
+        .collect();
     let pruned = daemon
         .engine
         .containers
         .prune_among(&filters.to_lists(), |name, labels| {
-            principal.may(&Operation::new(Verb::Delete, Kind::Container, name, labels))
+            labels.get(LABEL_TASK_ID).is_none_or(|task| ended_tasks.contains(task))
+                && principal.may(&Operation::new(Verb::Delete, Kind::Container, name, labels))
         })
         .await?;
     let containers_deleted = (!pruned.removed.is_empty()).then_some(pruned.removed);

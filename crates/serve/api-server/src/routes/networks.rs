@@ -1,5 +1,6 @@
 //! The endpoints below `/networks`: local networks of this node and, on managers, those of the cluster.
 
+use super::volumes::{shown_user, unknown_users};
 use crate::daemon::{Daemon, Shared};
 use crate::routing::{Routes, get, post};
 use gantry_api::container::ConnectBody;
@@ -18,11 +19,12 @@ use gantry_http_server::{ApiError, Json, JsonWithWarnings, Reply, RequestContext
 use gantry_linux::netlink::link::Mac;
 use gantry_model::network::{Network, NetworkSpec};
 use gantry_model::overlay::IpFamily;
+use gantry_model::service::NetworkAttachmentConfig;
 use gantry_network::Networks;
 use gantry_rbac::{Labels, Verb};
 use http::StatusCode;
 use jiff::Timestamp;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The endpoints.
@@ -195,7 +197,12 @@ fn add_default_options(spec: &mut NetworkSpec, defaults: &BTreeMap<String, BTree
     }
 }
 
-async fn remove(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
+/// Returns how services refer to a network of this node.
+fn service_target(network: &Network) -> String {
+    format!("{}{}", NetworkAttachmentConfig::NODE_LOCAL_PREFIX, network.spec.name)
+}
+
+async fn remove(daemon: Shared, principal: Principal, PinnedId(id): PinnedId) -> Reply {
     let network = gantry_auth::lookup::network(&daemon.authorizer, &id, None).await?;
     if network.spec.scope == "swarm" {
         // As with Docker, containers of services that were told to stop do not keep a network in use, because
@@ -218,6 +225,15 @@ async fn remove(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
         }
         daemon.remove_cluster_network(&network).await?;
     } else {
+        // This removal cannot be forced and loses no data, so it must work while no manager answers.
+        let names = BTreeSet::from([service_target(&network)]);
+        if let Some(user) = daemon.cluster.users_of(&names).await.unwrap_or_default().into_values().next() {
+            return Err(ApiError::forbidden(format!(
+                "error while removing network: network {} is in use by {}. Remove that first",
+                network.spec.name,
+                shown_user(&principal, user)
+            )));
+        }
         let id = network.id.clone();
         let removed = blocking(&daemon, move |networks| networks.remove(id.as_str())).await?;
         publish(&daemon, "destroy", &removed);
@@ -281,16 +297,23 @@ async fn network_name(daemon: &Daemon, reference: &str) -> Result<String, ApiErr
 async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&["until", "label", "label!"])?;
     let until = parse_bound(filters.one("until").unwrap_or(""), Timestamp::now())?;
-    let mut deleted = Vec::new();
+    let mut unused = Vec::new();
     for network in daemon.networks.list() {
         let made: Option<Timestamp> = network.created.parse().ok();
         let old = until.is_none_or(|until| made.is_some_and(|made| made < until));
         let local = network.spec.scope != "swarm"
             && !predefined(&network)
             && principal.may(&Resource::network(&network).operation(Verb::Delete));
-        if !local || !old || !filters.labels(&network.spec.labels) || used(&daemon, &network) {
-            continue;
+        if local && old && filters.labels(&network.spec.labels) && !used(&daemon, &network) {
+            unused.push(network);
         }
+    }
+    let names: BTreeSet<String> = unused.iter().map(service_target).collect();
+    let users =
+        daemon.cluster.users_of(&names).await.map_err(|error| unknown_users("prune networks", &error))?;
+    unused.retain(|network| !users.contains_key(&service_target(network)));
+    let mut deleted = Vec::new();
+    for network in unused {
         let id = network.id.clone();
         // A network that is in use by now stays.
         if let Ok(removed) = blocking(&daemon, move |networks| networks.remove(id.as_str())).await {

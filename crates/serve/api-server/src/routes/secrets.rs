@@ -1,6 +1,7 @@
 //! The endpoints below `/secrets`.
 
 use super::swarm::version;
+use super::volumes::shown_user;
 use crate::daemon::Shared;
 use crate::routing::{Routes, get, post};
 use base64::Engine as _;
@@ -8,9 +9,11 @@ use base64::engine::general_purpose::STANDARD;
 use gantry_api::filters::Filters;
 use gantry_auth::resource::Resource;
 use gantry_auth::{PinnedId, Principal, admission};
+use gantry_executor::certificates::{certificates, secure_hosts};
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
 use gantry_model::http_ingress::CERTIFICATE_LABEL;
 use gantry_model::secret::{DataSpec, Secret};
+use gantry_planner::{find, usage};
 use gantry_rbac::{Kind, Verb};
 use http::StatusCode;
 use serde_json::json;
@@ -91,7 +94,20 @@ async fn update(
     stream::empty(StatusCode::OK)
 }
 
-async fn remove(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
+async fn remove(daemon: Shared, principal: Principal, PinnedId(id): PinnedId) -> Reply {
+    let (state, now) = (daemon.cluster.state().await?, daemon.cluster.now());
+    // The leader checks all other users, but its planner can parse neither certificates nor routes.
+    if let Ok(secret) = find::secret(&state, &id)
+        && secret.spec.labels.contains_key(CERTIFICATE_LABEL)
+        && let Some((user, host)) =
+            usage::certificate(&state, &secret.spec.name, &certificates(&state), secure_hosts, now)
+    {
+        return Err(ApiError::bad_request(format!(
+            "secret '{}' is in use by {}: it is the only certificate for {host}. Add another one first, or remove the route",
+            secret.spec.name,
+            shown_user(&principal, user.to_string())
+        )));
+    }
     daemon.cluster.remove_secret(&id).await?;
     stream::empty(StatusCode::NO_CONTENT)
 }

@@ -9,6 +9,7 @@ use crate::command::resource;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
+use gantry_api::error::ErrorKind;
 use gantry_compose::Project;
 use gantry_compose::application::{Application, LABEL_HASH, service_name};
 use gantry_endpoints::resources::RemoveResource;
@@ -201,56 +202,48 @@ pub async fn remove_services(names: &[String], context: &Context) -> Result<()> 
     Ok(())
 }
 
-/// Removes the secrets, configs and releases of an application, and the application itself.
+/// Removes the secrets, configs and releases of an application, and the application itself. Secrets and configs that
+/// others need stay.
 pub async fn forget_data(name: &str, context: &Context) -> Result<()> {
-    let mut removals: Vec<Call> = Vec::new();
     for release in releases::all(name, context).await? {
-        removals.push(release.removal().into());
+        context.client.execute(release.removal().into()).await?;
     }
-    for kind in ["secrets", "configs"] {
+    for kind in ["secret", "config"] {
         let all: Value =
-            context.client.json(Call::get(format!("/{kind}")).query(of_application(name)?)).await?;
-        removals.extend(
-            all.list("").iter().map(|data| Call::delete(format!("/{kind}/{}", segment(data.text("ID"))))),
-        );
+            context.client.json(Call::get(format!("/{kind}s")).query(of_application(name)?)).await?;
+        for data in all.list("") {
+            match context.client.execute(Call::delete(format!("/{kind}s/{}", segment(data.text("ID"))))).await
+            {
+                // Docker's API has this status for one that is in use.
+                Err(error @ Error::Daemon { status: 400, .. }) => {
+                    eprintln!("{kind} {} stays: {}", data.text("Spec.Name"), error.sentence());
+                }
+                removed => removed?,
+            }
+        }
     }
     let kind = application::Application::KIND;
-    removals.extend(
-        resource::list(kind, &[format!("name={name}")], context)
-            .await?
-            .iter()
-            .map(|_| RemoveResource { kind: kind.into(), name: name.into() }.into()),
-    );
-    for removal in removals {
-        context.client.execute(removal).await?;
+    if !resource::list(kind, &[format!("name={name}")], context).await?.is_empty() {
+        context.client.execute(RemoveResource { kind: kind.into(), name: name.into() }.into()).await?;
     }
     Ok(())
 }
 
-/// Removes the networks of an application, except those that services of others use. The last containers may take a
+/// Removes the networks of an application, except those that others need. The last containers may take a
 /// moment to leave them.
 pub async fn remove_networks(name: &str, context: &Context) -> Result<()> {
     let networks: Value = context.client.json(Call::get("/networks").query(of_application(name)?)).await?;
-    if networks.list("").is_empty() {
-        return Ok(());
-    }
-    let services: Value = context.client.get("/services").await?;
     let begun = Instant::now();
     for network in networks.list("") {
-        let uses = |service: &&Value| {
-            let targets = service.list("Spec.TaskTemplate.Networks");
-            targets.iter().any(|target| target.text("Target") == network.text("Id"))
-        };
-        if let Some(other) = services.list("").iter().find(uses) {
-            let (network, other) = (network.text("Name"), other.text("Spec.Name"));
-            eprintln!("network {network} stays, because service {other} uses it");
-            continue;
-        }
         let path = format!("/networks/{}", segment(network.text("Id")));
         loop {
             match context.client.execute(Call::delete(path.clone())).await {
                 Ok(()) => break,
                 Err(error) if error.is_not_found() => break,
+                Err(error @ Error::Daemon { kind: Some(ErrorKind::InUse), .. }) => {
+                    eprintln!("network {} stays: {}", network.text("Name"), error.sentence());
+                    break;
+                }
                 Err(Error::Daemon { status: 400 | 403 | 409, .. })
                     if begun.elapsed() < NETWORK_REMOVAL_TIMEOUT =>
                 {

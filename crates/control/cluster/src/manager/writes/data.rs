@@ -7,7 +7,7 @@ use crate::request::Reply;
 use gantry_model::id::{ConfigId, SecretId};
 use gantry_model::secret::{Config, DataSpec, Secret};
 use gantry_model::service::Version;
-use gantry_planner::{Change, Object, ObjectRef, application, find, upgrade, validate};
+use gantry_planner::{Change, Object, ObjectRef, find, upgrade, validate};
 
 fn check_version(read: Version, now: Version) -> Result<()> {
     if read == now { Ok(()) } else { Err(Error::out_of_sequence()) }
@@ -47,7 +47,7 @@ pub async fn update_secret(
 pub async fn remove_secret(manager: &Manager, id: &SecretId) -> Result<Reply> {
     commit(manager, |state| {
         let secret = find::secret(state, id.as_str())?;
-        application::check_secret_removal(state, &secret)?;
+        validate::secret_remove(state, &secret)?;
         Ok((vec![Change::delete(ObjectRef::Secret(secret.id.clone()))], Reply::Done))
     })
     .await
@@ -89,7 +89,7 @@ pub async fn remove_config(manager: &Manager, id: &ConfigId) -> Result<Reply> {
     commit(manager, |state| {
         let config =
             upgrade::carrier_config(state, id).map_or_else(|| find::config(state, id.as_str()), Ok)?;
-        application::check_config_removal(state, &config)?;
+        validate::config_remove(state, &config)?;
         Ok((vec![Change::delete(ObjectRef::Config(config.id.clone()))], Reply::Done))
     })
     .await
