@@ -25,10 +25,14 @@ const APPLICATION_CASES: &[Case<Fixture>] = &[
     full("a container and its successor never write at once", one_writer),
 ];
 
+const CLUSTER_APPLICATION_CASES: &[Case<Fixture>] =
+    &[full("a bind mount pins its service to the node where up first ran", pinned)];
+
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
     suite.add("volumes", three_nodes, &[CLUSTER_CASES]);
     suite.add("volumes", || Fixture::new(1), &[APPLICATION_CASES]);
+    suite.add("volumes", || Fixture::new(3), &[CLUSTER_APPLICATION_CASES]);
 }
 
 fn three_nodes() -> Nodes {
@@ -335,6 +339,57 @@ fn prune(fixture: &Fixture) {
     assert_eq!(fixture.gantry().ok("volume ls --cluster -q"), "");
     docker.ok("image prune -af");
     assert_eq!(docker.ok("images -aq"), "");
+}
+
+/// The nodes of a test share one file system, so this checks the node of the container, and not only its files.
+fn pinned(fixture: &Fixture) {
+    let (nodes, home) = (&fixture.nodes, fixture.nodes.hostname(1));
+    nodes.import_quick_to_stop(2);
+    let file = "services: {db: {image: sample:1, volumes: ['./data:/data']}}";
+    let check = |after: &str| {
+        assert_eq!(nodes.container_of("app_db").0, 1, "after {after}");
+        assert_eq!(fixture.exec("db", &["ls", "/data"]), "row", "after {after}");
+    };
+    let warnings = fixture.up(file);
+    assert!(warnings.contains(&format!("runs only on node {home}")), "{warnings}");
+    fixture.exec("db", &["touch", "/data/row"]);
+    assert!(nodes.path("app/data/row").exists());
+
+    // From now on, the scheduler prefers the other nodes.
+    let load = format!("--name load --replicas 3 --constraint node.hostname=={home}");
+    nodes.docker(1).ok(&format!("service create -d --no-resolve-image {load} sample:1"));
+    for (stop, start) in [("stop", "start"), ("down", "up")] {
+        fixture.done(&[stop]);
+        fixture.done(&[start]);
+        check(stop);
+    }
+    fixture.done(&["down"]);
+    let up_on_second = |name: &str| {
+        let file = fixture.write(name, file).display().to_string();
+        nodes.cli(2).try_run(["up", "-p", "app", "-f", &file])
+    };
+    let refused = up_on_second("copy/compose.yaml");
+    assert!(refused.code == 1 && refused.err.contains(&format!("app/data on node {home}")), "{refused:?}");
+    let accepted = up_on_second("compose.yaml");
+    assert!(accepted.code == 0 && accepted.err.contains("not the files on this node"), "{accepted:?}");
+    check("up on another manager");
+
+    let drained = nodes.cli(1).try_run(["node", "update", "--availability", "drain", &home]);
+    assert!(drained.err.contains("app_db (") && drained.err.contains("app/data)"), "{drained:?}");
+    wait::until("the alert names the path and the node", WAIT_TIMEOUT, || {
+        let alerts = nodes.docker(1).get("gantry/alerts")?.to_string();
+        let reason = format!("app/data is on node {home}, which is drained");
+        wait::that(alerts.contains("VolumeUnavailable") && alerts.contains(&reason), alerts)
+    });
+
+    // Only a constraint moves the pin, and it stays there without one.
+    fixture.done(&["stop"]);
+    let placement =
+        format!("], deploy: {{placement: {{constraints: [node.hostname == {}]}}}}", nodes.hostname(2));
+    assert!(fixture.up(&file.replace(']', &placement)).contains("Nothing was copied"));
+    nodes.docker(1).ok(&format!("node update --availability active {home}"));
+    fixture.up(file);
+    assert_eq!(nodes.container_of("app_db").0, 2);
 }
 
 fn shared_objects(fixture: &Fixture) {

@@ -304,15 +304,12 @@ fn lacking(bench: &Fixture) {
         format!("services:\n  a: {{image: sample:1, volumes: ['/etc/passwd:/p:ro', {mount}]}}\n")
     };
     if bench.is_cluster() {
+        let remote = bench.gantry().with("GANTRY_REMOTE", "1");
         for mount in ["'../shared:/d'".to_owned(), format!("'{}:/d'", shared.display())] {
-            let answer = bench.try_up(&text(&mount), &[]);
-            let told = [
-                "compose.yaml:2:",
-                "volumes[1]",
-                "shared may be missing on other nodes",
-                "node.hostname == NAME",
-            ];
-            assert!(answer.code != 0 && told.iter().all(|part| answer.err.contains(part)), "{}", answer.err);
+            let answer =
+                remote.fails(&format!("up -f {}", bench.write("compose.yaml", &text(&mount)).display()));
+            let told = ["compose.yaml:2:", "cannot tell which node has host path", "node.hostname == NAME"];
+            assert!(told.iter().all(|part| answer.err.contains(part)), "{}", answer.err);
             assert!(!answer.err.contains("passwd"), "each node has it: {}", answer.err);
             assert_eq!(bench.nodes.docker(1).ok("service ls -q"), "");
         }

@@ -39,7 +39,7 @@ services:
 }
 
 fn a_dir_that_other_nodes_lack_is_refused_before(nodes: &Nodes) {
-    let text = "services: {web: {image: sample:1, volumes: ['./conf:/conf']}}";
+    let text = "services: {web: {image: sample:1, volumes: ['./conf:/conf'], deploy: {mode: global}}}";
     let file = file(nodes, text);
     let refusal = nodes.cli(1).fails(&format!("up -f {file}")).err;
     assert!(refusal.contains("services.web.volumes[0]") && refusal.contains("node.hostname"), "{refusal}");

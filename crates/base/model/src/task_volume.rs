@@ -81,12 +81,26 @@ fn is_cache(labels: &BTreeMap<String, String>) -> bool {
 /// Whether a clean absolute path belongs to the operating system or is a socket, and so is no application's data.
 pub fn is_system_path(path: &str) -> bool {
     let path = path.trim_end_matches('/');
-    let is_below = |directory: &&str| {
-        path.strip_prefix(directory).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    };
     SYSTEM_PATHS.contains(&path)
-        || SYSTEM_DIRECTORIES.iter().any(is_below)
-        || path.rsplit_once('.').is_some_and(|(_, end)| end == "sock")
+        || SYSTEM_DIRECTORIES.iter().any(|directory| is_below(path, directory))
+        || is_socket(path)
+}
+
+/// Whether a clean absolute path may hold the data of the application in `project_dir`, which may itself be below a
+/// system directory such as `/usr`.
+pub fn is_application_path(path: &str, project_dir: &str) -> bool {
+    !is_system_path(path) || is_below(path, project_dir) && !is_socket(path)
+}
+
+/// Whether a path is a directory or lies in it. Nothing counts as lying in the root directory.
+pub fn is_below(path: &str, directory: &str) -> bool {
+    let directory = directory.trim_end_matches('/');
+    !directory.is_empty()
+        && path.strip_prefix(directory).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+fn is_socket(path: &str) -> bool {
+    path.rsplit_once('.').is_some_and(|(_, end)| end == "sock")
 }
 
 impl Mount {

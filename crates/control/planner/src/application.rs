@@ -18,7 +18,10 @@ pub use rollout::with_progress;
 
 use crate::change::Change;
 use crate::error::ValidationError;
+use crate::ids::Ids;
 use crate::state::{State, upgrade};
+use crate::volume::pin;
+use gantry_model::digest::Digest;
 use gantry_model::id::ResourceId;
 use gantry_model::service::{Service, ServiceSpec};
 use gantry_resources::application::{Application, DeploymentStatus, SecretKey, is_unchanged};
@@ -47,6 +50,8 @@ pub struct Submission {
     pub spec: Application,
     /// The release to record, without its number.
     pub release: Option<Release>,
+    /// Decides where its bind mounts are pinned.
+    pub origin: pin::Origin,
     /// Ids for a new application and a new release.
     pub ids: [ResourceId; 2],
 }
@@ -86,7 +91,7 @@ pub fn secret_key(state: &State, name: &str) -> SecretKey {
 /// # Errors
 ///
 /// Fails with [`ValidationError::OutOfSequence`] if another deployment is running, or was submitted since the client
-/// read the application.
+/// read the application. Fails too if its bind mounts cannot be pinned.
 pub fn submit(
     state: &State,
     submission: &Submission,
@@ -102,7 +107,10 @@ pub fn submit(
     if let Some(key) = Some(secret_key(state, name)).filter(|key| !key.0.is_empty()) {
         spec.secret_key = key;
     }
-    let mut changes = Vec::new();
+    // The pins are in this batch, so that no task is placed without them.
+    let mut ids = Ids::new(*Digest::from_content(id.as_str().as_bytes()).as_bytes());
+    let pins = pin::plan(state, name, &spec, &submission.origin, now, &mut ids);
+    let mut changes = pins.map_err(|error| ValidationError::Precondition(error.to_string()))?.changes;
     let release = submission
         .release
         .as_ref()

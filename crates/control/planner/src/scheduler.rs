@@ -37,6 +37,7 @@ use filter::{Failures, Filter, NO_NODE, NodeWithLoad, Requirements};
 use gantry_model::id::ServiceId;
 use gantry_model::node::{Availability, Node, NodeState};
 use gantry_model::task::{NetworkAttachment, PendingCause, Task, TaskState};
+use gantry_resources::volume::Volume;
 use neighbors::Neighbors;
 use node_cache::NodeCache;
 use preempt::{Claims, priority};
@@ -277,7 +278,11 @@ fn place_bound(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId
         let Some(node) = draft.state.node(&task.node_id).cloned() else { continue };
         let elsewhere = match volume::locate(&draft.state, task) {
             Ok(data) => data.filter(|data| data.node.id != node.id).map(|data| {
-                format!("volume {} is on another node, {}", data.volume, data.node.description.hostname)
+                format!(
+                    "{} is on another node, {}",
+                    Volume::describe(&data.volume),
+                    data.node.description.hostname
+                )
             }),
             Err(reason) => Some(reason.to_string()),
         };
@@ -398,7 +403,8 @@ fn wait_for_data(
         Availability::Pause => "is paused".to_owned(),
         Availability::Active => format!("cannot take the task: {}", failures.explain()),
     };
-    let reason = format!("volume {volume} is on node {}, which {obstacle}", node.description.hostname);
+    let reason =
+        format!("{} is on node {}, which {obstacle}", Volume::describe(volume), node.description.hostname);
     let is_temporary = failed.as_ref().is_none_or(is_temporary);
     let status =
         if is_temporary { PendingStatus::for_node(&reason) } else { PendingStatus::for_volume(&reason) };

@@ -9,7 +9,7 @@ use crate::change::Change;
 use crate::object::{ClusterNetwork, ObjectRef};
 use crate::resource::Typed;
 use crate::state::State;
-use crate::volume::{RecordIndex, data_id};
+use crate::volume::{RecordIndex, data_id, pin};
 use gantry_model::http_ingress::is_scaled;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Node;
@@ -330,6 +330,12 @@ fn is_scaled_away(state: &State, referrer: Referrer<'_>, slot: u64) -> bool {
 /// Returns the services and jobs that prevent the removal of a volume's record.
 pub(crate) fn volume_record(state: &State, name: &str) -> Vec<User> {
     let Some(record) = state.resources().get::<Volume>(name) else { return Vec::new() };
+    if let Some(path) = Volume::host_path(name) {
+        let shared = Volume::name_of(name).to_owned();
+        let services = state.services_of_stack(path.application);
+        let pinned = services.filter(|service| pin::records_of(&service.spec).contains(&shared));
+        return pinned.map(|service| User::Service(service.spec.name.clone())).collect();
+    }
     let names = [Volume::name_of(name).to_owned()].into();
     volumes(state, &record.spec.node_id, &names, Scope::Current).into_values().collect()
 }

@@ -2,6 +2,10 @@
 //!
 //! A local volume has a [`Volume`] record that binds it to a node. The scheduler asks [`locate`] for the node of a
 //! task, and calls [`claim`] when it assigns one. [`observe`] completes the records from what nodes report.
+//!
+//! The bind mounts of applications have such records too. A deployment writes them, with [`pin`].
+
+pub mod pin;
 
 use crate::constraint::Constraints;
 use crate::draft::Draft;
@@ -78,17 +82,29 @@ pub enum Unavailable {
         /// The node's host name.
         hostname: String,
     },
+    /// Nothing tells which node has the source of a bind mount.
+    #[error("{} is not pinned to a node. Run `gantry up` on the node that has it, or `gantry volume bind {record} NODE`", Volume::describe(.record))]
+    Unpinned {
+        /// The name of the missing record.
+        record: String,
+    },
     /// This release cannot parse the record.
     #[error("the record of volume {0} is invalid. Replace it with `gantry volume bind {0} NODE`")]
     Invalid(String),
 }
 
-/// A volume that a task needs.
+/// A volume or a host path that a task needs.
 struct Need {
-    /// Its name on the node.
+    /// Its name on the node. For a host path, the name of the record that the replicas share.
     name: String,
     /// The name of its record, which may not exist yet.
     record: String,
+}
+
+impl Need {
+    fn is_host_path(&self) -> bool {
+        Volume::host_path(&self.name).is_some()
+    }
 }
 
 fn stored<'s>(state: &'s State, record: &str) -> Option<&'s RawResource> {
@@ -170,16 +186,18 @@ pub(crate) fn has_bound_volumes(service: &Service) -> bool {
     let template = &service.spec.task_template;
     template.mounts().iter().any(|mount| mount.is_node_bound())
         || anonymous_paths(service, template).next().is_some()
+        || !pin::records_of(&service.spec).is_empty()
 }
 
 fn needs(state: &State, task: &Task) -> Vec<Need> {
-    let Some(service) = state.service(&task.service_id).filter(|service| {
-        task.slot != 0
-            && task.call().is_none()
-            && !(task.spec.mounts().is_empty() && service.anonymous_volumes.is_empty())
-    }) else {
+    // A task without a service id stands for a service that does not exist yet.
+    let service = state.service(&task.service_id);
+    let is_orphan = service.is_none() && !task.service_id.is_empty();
+    let has_mounts =
+        !task.spec.mounts().is_empty() || service.is_some_and(|it| !it.anonymous_volumes.is_empty());
+    if task.slot == 0 || task.call().is_some() || is_orphan || !has_mounts {
         return Vec::new();
-    };
+    }
     let replica = task.replica();
     let named = task.spec.mounts().iter().filter_map(|mount| {
         let is_own = !mount.read_only
@@ -187,8 +205,9 @@ fn needs(state: &State, task: &Task) -> Vec<Need> {
             && excludes_siblings(&task.spec, &task.host_ports);
         Some((replica.bound_volume(mount)?, is_own))
     });
-    let anonymous =
-        anonymous_paths(service, &task.spec).map(|path| (replica.anonymous_volumes().name(path), false));
+    let anonymous = service.into_iter().flat_map(|service| anonymous_paths(service, &task.spec));
+    let anonymous = anonymous.map(|path| (replica.anonymous_volumes().name(path), false));
+    let host_paths = Volume::host_path_records(&task.service_labels, &task.spec);
     let need = |(name, is_own): (String, bool)| {
         let of_replica = Volume::replica_record(&name, &task.service_name, task.slot);
         let of_slot = Some(Volume::slot_record(&name, task.slot)).filter(|_| task.slot > 1);
@@ -199,10 +218,11 @@ fn needs(state: &State, task: &Task) -> Vec<Need> {
         Need { name, record }
     };
     // The node refuses an invalid name, and says why.
-    named.chain(anonymous).filter(|(name, _)| check_volume_name(name).is_ok()).map(need).collect()
+    let volumes = named.chain(anonymous).filter(|(name, _)| check_volume_name(name).is_ok());
+    host_paths.into_iter().map(|name| (name, false)).chain(volumes).map(need).collect()
 }
 
-/// Returns the node that has the volumes of a task, or `None` if it may run anywhere.
+/// Returns the node that has the volumes and host paths of a task, or `None` if it may run anywhere.
 ///
 /// # Errors
 ///
@@ -230,7 +250,21 @@ pub fn locate(state: &State, task: &Task) -> Result<Option<Location>, Unavailabl
         let node = only(eligible(state, task).filter(is_empty))?;
         Some(Location { node: Arc::clone(node), volume: need.record.clone() })
     };
+    let found = found.or_else(|| pin::of_sharer(state, task, &needs));
     Ok(found.or_else(|| needs.iter().filter(|need| need.record == need.name).find_map(prepared)))
+}
+
+/// Like [`locate`], for the first replica of a service that need not exist.
+pub(crate) fn locate_service(state: &State, spec: &ServiceSpec) -> Result<Option<Location>, Unavailable> {
+    let task = Task {
+        spec: spec.task_template.clone().into(),
+        service_id: state.service_named(&spec.name).map(|service| service.id.clone()).unwrap_or_default(),
+        service_name: spec.name.clone(),
+        service_labels: spec.labels.clone(),
+        slot: u64::from(!spec.mode.is_by_node()),
+        ..Task::default()
+    };
+    locate(state, &task)
 }
 
 fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
@@ -257,6 +291,10 @@ fn node_of<'s>(state: &'s State, task: &Task, need: &Need) -> Result<Option<&'s 
     let bound = match record(state, &need.record) {
         None if stored(state, &need.record).is_some() => return Err(Unavailable::Invalid(volume())),
         Some(bound) if !is_void(state, need, bound) => bound,
+        _ if need.is_host_path() => {
+            let node = only(eligible(state, task)).or_else(|| last_node(state, task));
+            return node.map(Some).ok_or_else(|| Unavailable::Unpinned { record: volume() });
+        }
         _ => return unrecorded(state, task, need),
     };
     let has_data = |node: &&Arc<Node>| data_id(node, &need.name) == Some(bound.id.as_str());
@@ -412,10 +450,12 @@ pub(crate) fn claim(draft: &mut Draft<'_>, handle: Handle, node: &Node) {
         let old = record(&draft.state, &need.record).cloned();
         let new = Volume {
             node_id: node.id.clone(),
-            ..old.unwrap_or(Volume { provisional: true, ..Volume::default() })
+            ..old.unwrap_or(Volume { provisional: !need.is_host_path(), ..Volume::default() })
         };
         put(draft, &need.record, &new);
-        task.volumes.push(TaskVolume { name: need.name, id: new.id, ..TaskVolume::default() });
+        if !need.is_host_path() {
+            task.volumes.push(TaskVolume { name: need.name, id: new.id, ..TaskVolume::default() });
+        }
     }
     draft.put_task(task);
 }
@@ -475,6 +515,7 @@ pub(crate) fn observe(draft: &mut Draft<'_>, id: &ServiceId) {
             observe_volume(draft, task, &need);
         }
     }
+    pin::observe_idle(draft, &service);
 }
 
 fn observe_volume(draft: &mut Draft<'_>, task: &Task, need: &Need) {
@@ -488,8 +529,8 @@ fn observe_volume(draft: &mut Draft<'_>, task: &Task, need: &Need) {
     if state.node(&task.node_id).is_none_or(is_portable) {
         return;
     }
-    let here =
-        Volume { node_id: task.node_id.clone(), provisional: id.is_none(), id: id.unwrap_or_default() };
+    let provisional = id.is_none() && !need.is_host_path();
+    let here = Volume { node_id: task.node_id.clone(), provisional, id: id.unwrap_or_default() };
     let Some(old) = stored(state, &need.record) else {
         if is_live(task) || !here.provisional {
             put(draft, &need.record, &here);

@@ -140,6 +140,8 @@ pub struct Facts {
     pub resource_kinds: BTreeSet<String>,
     /// Whether tasks may run on other nodes than this one.
     pub has_other_nodes: bool,
+    /// Whether the project's files are on this node, and not on a remote client.
+    pub is_local: bool,
     /// The host name and the id of this node.
     pub this_node: Vec<String>,
     /// The node of a single machine, to evaluate placement constraints. Without it, all constraints are kept.

@@ -26,6 +26,8 @@ pub const LABEL_STACK: &str = "com.docker.stack.namespace";
 pub const LABEL_HASH: &str = "com.docker.compose.config-hash";
 /// The label with a service's key in its Compose file.
 pub const LABEL_SERVICE: &str = "com.docker.compose.service";
+/// The label with the directory of the Compose files. Only `gantry up` sets it.
+pub const LABEL_DIR: &str = "com.docker.compose.project.working_dir";
 /// The label with the number of containers of a service that has not run yet.
 pub const LABEL_SCALE: &str = "gantry.scale";
 /// The label that says what a service waits for, as docker compose writes it: `db:service_healthy:false,…`.

@@ -78,6 +78,11 @@ impl Constraints {
         self.0.iter().all(|constraint| constraint.met_by(node))
     }
 
+    /// Whether one of them asks for a node by its id or its host name.
+    pub fn names_node(&self) -> bool {
+        self.0.iter().any(|constraint| constraint.equal && matches!(constraint.key, Key::Id | Key::Hostname))
+    }
+
     /// Whether there are no constraints.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -1,11 +1,15 @@
 //! The record of the node that has a service's volume.
 
+use crate::application::{LABEL_DIR, LABEL_SERVICE, LABEL_STACK};
 use crate::{FieldError, Metadata, Resource, from_value};
-use gantry_model::container::check_volume_name;
+use gantry_model::container::{Mount, check_volume_name, clean_path};
 use gantry_model::id::NodeId;
+use gantry_model::service::TaskSpec;
+use gantry_model::task_volume::is_application_path;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// Binds a local volume to a node. Tasks that mount the volume run only there. The record outlives tasks and services,
 /// and is removed with the volume.
@@ -13,6 +17,8 @@ use serde_json::Value;
 /// Its name is that of the volume. If no two replicas of a service can share a node, each slot after the first has a
 /// volume of this name on its own node, with a record named `VOLUME@SLOT`. A replica that ran on a volume of its own before
 /// the cluster was upgraded has one named `VOLUME@SERVICE.SLOT`.
+///
+/// A record named `APPLICATION/SERVICE:PATH` pins a service to the node that has the source of its bind mount.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct Volume {
@@ -28,7 +34,53 @@ pub struct Volume {
     pub provisional: bool,
 }
 
+/// The source of a bind mount that pins a service of an application.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HostPath<'r> {
+    /// The name of the application.
+    pub application: &'r str,
+    /// The path on the node.
+    pub path: String,
+}
+
+/// Stands for `@` in a path, because that separates the slot in a record's name.
+const ESCAPED_AT: &str = "%40";
+
 impl Volume {
+    /// Returns the names of the records that pin the bind mounts of a replica, given the labels of its service.
+    ///
+    /// Only the services of `gantry up` have any. A source that is not created when it is missing needs none: the user
+    /// has declared that all nodes have it, and no container can start on an empty directory in its place.
+    pub fn host_path_records(labels: &BTreeMap<String, String>, template: &TaskSpec) -> Vec<String> {
+        let Some(dir) = labels.get(LABEL_DIR) else { return Vec::new() };
+        // With a separator in a label, one application could write the records of another.
+        let part = |label: &str| labels.get(label).filter(|value| !value.contains(['/', ':', '@']));
+        let (Some(application), Some(service)) = (part(LABEL_STACK), part(LABEL_SERVICE)) else {
+            return Vec::new();
+        };
+        let is_created = |mount: &&Mount| {
+            mount.r#type == "bind" && mount.bind_options.as_ref().is_some_and(|bind| bind.create_mountpoint)
+        };
+        let mounts = template.mounts().iter().filter(is_created);
+        mounts
+            .map(|mount| clean_path(&mount.source).to_string_lossy().into_owned())
+            .filter(|path| is_application_path(path, dir))
+            .map(|path| format!("{application}/{service}:{}", path.replace('@', ESCAPED_AT)))
+            .collect()
+    }
+
+    /// Returns the host path that a record pins, or `None` for the record of a volume.
+    pub fn host_path(record: &str) -> Option<HostPath<'_>> {
+        let (owner, path) = Self::name_of(record).split_once(':')?;
+        Some(HostPath { application: owner.split_once('/')?.0, path: path.replace(ESCAPED_AT, "@") })
+    }
+
+    /// Names the data of a record in a message: `volume NAME` or `host path PATH`.
+    pub fn describe(record: &str) -> String {
+        Self::host_path(record)
+            .map_or_else(|| format!("volume {record}"), |it| format!("host path {}", it.path))
+    }
+
     /// Returns the name of the record of one replica's own volume.
     pub fn replica_record(volume: &str, service: &str, slot: u64) -> String {
         format!("{volume}@{service}.{slot}")
@@ -59,7 +111,47 @@ impl Resource for Volume {
     type Status = ();
 
     fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError> {
-        check_volume_name(Self::name_of(&metadata.name)).map_err(|error| FieldError::new("name", error))?;
+        if Self::host_path(&metadata.name).is_none() {
+            check_volume_name(Self::name_of(&metadata.name))
+                .map_err(|error| FieldError::new("name", error))?;
+        }
         from_value(spec)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn records(dir: &str, source: &str, create: bool) -> Vec<String> {
+        let labels = [(LABEL_DIR, dir), (LABEL_STACK, "shop"), (LABEL_SERVICE, "db")];
+        let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let mount = json!({"Type": "bind", "Source": source, "BindOptions": {"CreateMountpoint": create}});
+        let template = serde_json::from_value(json!({"ContainerSpec": {"Mounts": [mount]}})).unwrap();
+        Volume::host_path_records(&labels, &template)
+    }
+
+    #[test]
+    fn sockets_system_paths_and_paths_of_all_nodes_have_no_record() {
+        assert_eq!(records("/shop", "/shop/../srv/data/", true), ["shop/db:/srv/data"]);
+        assert_eq!(records("/usr/src/shop", "/usr/src/shop/data", true), ["shop/db:/usr/src/shop/data"]);
+        for (dir, source, create) in [
+            ("/shop", "/shop/app.sock", true),
+            ("/shop", "/etc/localtime", true),
+            ("/", "/var/log", true),
+            ("/shop", "/srv/data", false),
+        ] {
+            assert_eq!(records(dir, source, create), [""; 0], "{source}");
+        }
+    }
+
+    #[test]
+    fn a_path_is_read_back_from_the_record_of_any_replica() {
+        let record = records("/shop", "/home/ann@corp/a:b", true).remove(0);
+        for name in [Volume::replica_record(&record, "shop_db", 2), record] {
+            assert_eq!(Volume::describe(&name), "host path /home/ann@corp/a:b");
+        }
+        assert_eq!(Volume::describe("data@2"), "volume data@2");
     }
 }

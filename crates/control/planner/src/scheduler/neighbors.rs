@@ -6,7 +6,7 @@
 use crate::application;
 use crate::constraint::Constraints;
 use crate::state::State;
-use crate::volume::{bound_node, locate};
+use crate::volume::{bound_node, locate_service};
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
 use gantry_model::service::{HostOptions, ServiceSpec};
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// it, directly or through others.
 #[derive(Debug)]
 pub struct Neighbors {
-    /// The node of one of their volumes.
+    /// The node of one of their volumes or host paths.
     node: Option<NodeId>,
     constraints: Option<Constraints>,
 }
@@ -57,11 +57,7 @@ impl Neighbors {
         if neighbors.is_empty() {
             return None;
         }
-        let of_service = |spec: &&ServiceSpec| {
-            let probe =
-                state.tasks_of_service(&state.service_named(&spec.name)?.id).find(|other| other.slot == 1)?;
-            Some(locate(state, probe).ok()??.node.id.clone())
-        };
+        let of_service = |spec: &&ServiceSpec| Some(locate_service(state, spec).ok()??.node.id.clone());
         let mut volumes = shared.iter().filter(|(is_volume, _)| *is_volume);
         let node = volumes.find_map(|(_, name)| bound_node(state, name).cloned());
         let constraints =

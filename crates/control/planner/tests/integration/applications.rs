@@ -84,6 +84,7 @@ impl Cluster {
             },
             release: Some(Release { services: specs, ..Release::default() }),
             ids: [world.ids.resource(), world.ids.resource()],
+            ..Submission::default()
         };
         let changes = application::submit(&world.state, &submission, world.now)?;
         world.write(changes);

@@ -6,7 +6,7 @@ use gantry_model::container::{
     BindOptions, DriverConfig, ImageOptions, Mount as Wanted, TmpfsOptions, VolumeOptions,
 };
 use gantry_model::digest::Digest;
-use gantry_model::task_volume::is_system_path;
+use gantry_model::task_volume::{is_application_path, is_below};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The label with the key of a volume in its file.
@@ -157,11 +157,8 @@ fn bind(
     });
 }
 
-fn is_below(path: &str, dir: &str) -> bool {
-    path.strip_prefix(dir.trim_end_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-}
-
-/// Says what other nodes may lack. It is refused where a container would get an empty folder without a word.
+/// Says what other nodes may lack. The managers pin a replicated service to the node that has the path, so only a
+/// global one could get an empty directory.
 fn check_other_nodes(subject: &ServiceContext<'_>, mount: &Mount, path: &str, notes: &mut Diagnostics) {
     const PIN_HINT: &str = "add deploy.placement.constraints: [node.hostname == NAME]";
     let source = &crate::path::clean(&mount.source);
@@ -172,27 +169,18 @@ fn check_other_nodes(subject: &ServiceContext<'_>, mount: &Mount, path: &str, no
         }
         return;
     }
-    if is_system_path(source) && !is_own {
+    if !is_application_path(source, &subject.project.dir) {
         return;
     }
     let deploy = subject.service.deploy.as_ref();
-    // Who has chosen the nodes may have prepared them.
-    let has_chosen = deploy.is_some_and(|deploy| {
-        matches!(deploy.mode, Some(DeployMode::Global | DeployMode::GlobalJob))
-            || deploy.placement.constraints.iter().any(|constraint| constraint.contains(".labels."))
-    });
-    let is_made = mount.bind.clone().unwrap_or_default().create_host_path.is_on();
-    if !is_made {
-        notes.ignore(path, format!("each node needs {source}. On one that lacks it, the container does not start: make it on all nodes, or {PIN_HINT}"));
-    } else if has_chosen && !is_own {
-        notes.ignore(path, format!("each node that runs the service needs {source}. On one that lacks it, it becomes an empty folder: make it there"));
-    } else {
-        let reason = if is_own {
-            "is on this machine, but the service may run on others"
-        } else {
-            "may be missing on other nodes, where it would become an empty folder"
-        };
-        notes.refuse(path, format!("{source} {reason}: use configs for files, or {PIN_HINT}. If all nodes have it, say so with the long form and bind.create_host_path: false"));
+    let is_global =
+        deploy.is_some_and(|deploy| matches!(deploy.mode, Some(DeployMode::Global | DeployMode::GlobalJob)));
+    if !mount.bind.clone().unwrap_or_default().create_host_path.is_on() {
+        notes.ignore(path, format!("each node needs {source}. On one that lacks it, the container does not start: create it on all nodes, or {PIN_HINT}"));
+    } else if is_global && is_own {
+        notes.refuse(path, format!("{source} is on this machine, but the service runs on all nodes: use configs for files, or {PIN_HINT}. If all nodes have it, use the long syntax with bind.create_host_path: false"));
+    } else if is_global {
+        notes.ignore(path, format!("each node that runs the service needs {source}. On one that lacks it, it becomes an empty directory: create it there"));
     }
 }
 

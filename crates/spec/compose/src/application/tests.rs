@@ -241,16 +241,16 @@ fn published_ports_keep_their_address() {
 #[test]
 fn what_other_nodes_lack_is_said_before() {
     let facts = Facts { has_other_nodes: true, ..facts() };
-    let reason = made("volumes: ['./conf:/conf']", &facts).expect_err("a refusal");
+    let reason = made("volumes: ['./conf:/conf'], deploy: {mode: global}", &facts).expect_err("a refusal");
     assert!(
         reason.contains("compose.yaml:2:31: services.web.volumes[0]: /shop/conf is on this machine"),
         "{reason}"
     );
     let pinned = "deploy: {placement: {constraints: [node.hostname == one]}}, volumes: ['./conf:/conf']";
     assert!(made(pinned, &facts).is_ok());
-    for outside in ["../shared", "/srv/data", "/usr/../srv", "/etc/shop"] {
-        let reason = made(&format!("volumes: ['{outside}:/d']"), &facts).expect_err("a refusal");
-        assert!(reason.contains("may be missing on other nodes"), "{reason}");
+    for source in ["./conf", "../shared", "/srv/data"] {
+        let pinned = made(&format!("volumes: ['{source}:/d']"), &facts).expect("the managers pin it");
+        assert!(pinned.ignored.is_empty(), "{:?}", pinned.ignored);
     }
     let everywhere =
         made("deploy: {mode: global}, volumes: ['/srv/data:/d']", &facts).expect("an application");

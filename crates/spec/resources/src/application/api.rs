@@ -27,6 +27,8 @@ pub struct DeployRequest {
     /// The release that `services` come from. Each network, secret and config that they name must be the one that the
     /// release had, or have the same owner.
     pub rollback_to: Option<u64>,
+    /// Whether the sources of bind mounts are paths on the manager that gets this request. New ones are then pinned to it.
+    pub has_local_paths: bool,
     /// After this many seconds, the deployment fails if it has not finished.
     pub timeout: Option<u64>,
     /// Becomes the application's secret key, if it has none.

@@ -6,12 +6,10 @@ use gantry_compose::{Project, Service};
 use gantry_model::digest::Digest;
 use gantry_model::network::NetworkSpec;
 use gantry_model::service::ServiceSpec;
-use gantry_resources::application::{Condition, Dependencies, Dependency};
+use gantry_resources::application::{Condition, Dependencies, Dependency, LABEL_DIR};
 use serde::Serialize;
 
-/// The label with the directory of a project, which `docker compose ls` shows.
-const LABEL_DIR: &str = "com.docker.compose.project.working_dir";
-/// The label with its files.
+/// The label with the files of a project.
 pub const LABEL_FILES: &str = "com.docker.compose.project.config_files";
 
 fn digest(wanted: &impl Serialize) -> String {

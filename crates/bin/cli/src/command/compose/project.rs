@@ -123,7 +123,8 @@ pub async fn facts(project: &Project, context: &Context) -> Result<Facts> {
         BTreeSet::new()
     };
     let (devices, resource_kinds) = offers(&info, has_other_nodes, context).await?;
-    let missing = if context.client.is_local() { missing(project) } else { BTreeSet::new() };
+    let is_local = context.client.is_local();
+    let missing = if is_local { missing(project) } else { BTreeSet::new() };
     let has_constraints = project.services.values().any(|service| {
         service.deploy.as_ref().is_some_and(|deploy| !deploy.placement.constraints.is_empty())
     });
@@ -136,6 +137,7 @@ pub async fn facts(project: &Project, context: &Context) -> Result<Facts> {
         node_networks,
         devices,
         has_other_nodes,
+        is_local,
         this_node: texts([info.at("Name"), info.at("Swarm.NodeID")].into_iter()),
         ..Facts::default()
     })

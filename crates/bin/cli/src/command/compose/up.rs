@@ -424,6 +424,7 @@ impl Arguments {
             remove_first: removed.to_vec(),
             release_source: is_release.then(String::new),
             prune: !self.no_start,
+            has_local_paths: facts.is_local,
             timeout: self.wait_timeout,
             networks: application.networks.clone(),
             secrets: application.secrets.iter().map(light).collect(),

@@ -8,6 +8,7 @@ use crate::json::JsonPath;
 use crate::{syntax, table};
 use clap::Args;
 use gantry_model::node::{Availability, NodeRole, NodeSpec};
+use gantry_resources::volume::Volume;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -58,12 +59,25 @@ async fn bound_services(node: &str, context: &Context) -> Result<BTreeSet<String
     let mut bound = BTreeSet::new();
     for task in tasks.list("") {
         let volumes = task.list("Status.ContainerStatus.GantryVolumes");
-        let names: Vec<&str> = volumes.iter().map(|volume| volume.text("Name")).collect();
+        let paths = pinned_paths(task);
+        let names = volumes.iter().map(|volume| volume.text("Name"));
+        let names: Vec<&str> = names.chain(paths.iter().map(String::as_str)).collect();
         if !names.is_empty() {
             bound.insert(format!("{} ({})", task.text("GantryServiceName"), names.join(", ")));
         }
     }
     Ok(bound)
+}
+
+/// Returns the host paths that pin a task to its node.
+fn pinned_paths(task: &Value) -> Vec<String> {
+    if task.int("Slot") == 0 {
+        return Vec::new();
+    }
+    let labels = serde_json::from_value(task.at("GantryServiceLabels").clone()).unwrap_or_default();
+    let spec = serde_json::from_value(task.at("Spec").clone()).unwrap_or_default();
+    let records = Volume::host_path_records(&labels, &spec);
+    records.iter().filter_map(|record| Some(Volume::host_path(record)?.path)).collect()
 }
 
 fn apply(arguments: &Arguments, spec: &mut NodeSpec) -> Result<()> {

@@ -29,10 +29,15 @@ pub struct Arguments {
 pub async fn run(Arguments { force, volume, node }: Arguments, context: &Context) -> Result<()> {
     let found = object(Kind::Node, &node, false, context).await?;
     let (id, name) = (found.text("ID"), Volume::name_of(&volume));
-    let content = match context.on_node(id).client.get::<Value>(format!("/volumes/{}", segment(name))).await {
-        Ok(_) => format!("use the volume {name} that node {node} has now"),
-        Err(error) if error.is_not_found() => format!("start with an EMPTY volume {name} on node {node}"),
-        Err(error) => return Err(error),
+    let content = match Volume::host_path(&volume) {
+        Some(host) => {
+            format!("use {} on node {node}, or an EMPTY directory if it is missing there", host.path)
+        }
+        None => match context.on_node(id).client.get::<Value>(format!("/volumes/{}", segment(name))).await {
+            Ok(_) => format!("use the volume {name} that node {node} has now"),
+            Err(error) if error.is_not_found() => format!("start with an EMPTY volume {name} on node {node}"),
+            Err(error) => return Err(error),
+        },
     };
     if !force && !prompt::confirmed(&format!("Services will {content}. No data is copied. Continue?"))? {
         return Err(Error::invalid(format!("volume {volume} was not bound: confirm, or use --force")));

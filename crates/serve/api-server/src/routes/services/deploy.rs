@@ -22,7 +22,8 @@ use gantry_model::secret::DataSpec;
 use gantry_model::service::{PortConfig, Service, ServiceMode, ServiceSpec};
 use gantry_model::team::OWNER_LABEL;
 use gantry_planner::application::{self, Submission, is_up_to_date, order, ownership, ports, references};
-use gantry_planner::{State, find, validate};
+use gantry_planner::volume::pin::{self, Origin, PinError};
+use gantry_planner::{Ids, State, find, validate};
 use gantry_rbac::{Kind, Labels, Verb};
 use gantry_resources::Resource as _;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
@@ -315,6 +316,20 @@ impl<'a> Admission<'a> {
         {
             admission::application::require_new(self.principal, self.name, service)?;
         }
+        self.check_pins(request)
+    }
+
+    fn origin(&self, request: &DeployRequest) -> Origin {
+        let node = request.has_local_paths.then(|| self.daemon.cluster.info().node_id);
+        Origin { node, is_rollback: request.rollback_to.is_some() }
+    }
+
+    /// The leader writes the pins, so only the refusal and the warnings count here.
+    fn check_pins(&mut self, request: &DeployRequest) -> Result<(), ApiError> {
+        let (origin, now, mut ids) = (self.origin(request), self.daemon.cluster.now(), Ids::new([0; 32]));
+        let pins = pin::plan(self.before, self.name, &self.spec, &origin, now, &mut ids)
+            .map_err(|PinError { service, reason }| refused(reason).about(ObjectKind::Service, service))?;
+        self.response.warnings.extend(pins.warnings);
         Ok(())
     }
 
@@ -518,6 +533,7 @@ impl<'a> Admission<'a> {
 
     /// Returns what the leader stores.
     fn submission(&mut self, mut request: DeployRequest) -> Result<Submission, ApiError> {
+        let origin = self.origin(&request);
         let (principal, name, mut spec) = (self.principal, self.name, std::mem::take(&mut self.spec));
         // A release may contain only what was admitted, now or earlier: a rollback has the permissions of another user.
         let earlier = application::releases(self.before, name);
@@ -572,7 +588,7 @@ impl<'a> Admission<'a> {
             admission::application::claim(principal, name, &mut labels)?;
         }
         let (name, generation, user) = (name.to_owned(), request.generation, principal.name());
-        Ok(Submission { name, labels, generation, user, spec, release, ..Submission::default() })
+        Ok(Submission { name, labels, generation, user, spec, release, origin, ..Submission::default() })
     }
 }
 

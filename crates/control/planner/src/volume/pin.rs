@@ -1,0 +1,330 @@
+//! Pins the bind mounts of applications to nodes.
+//!
+//! Nodes report their volumes, but not their directories. So the node of a host path is decided once, when the first
+//! deployment that mounts it is submitted. Each service has its own record, because constraints may put two services
+//! with the same path on different nodes.
+
+use super::{Location, Need, Unavailable, locate_service, only, put, record, reported, stored, writer};
+use crate::change::Change;
+use crate::constraint::Constraints;
+use crate::draft::Draft;
+use crate::error::ValidationError;
+use crate::ids::Ids;
+use crate::index::is_placed;
+use crate::resource::Typed;
+use crate::state::State;
+use gantry_model::id::NodeId;
+use gantry_model::node::{Node, NodeState};
+use gantry_model::service::{STOPPED_CONSTRAINT, Service, ServiceSpec};
+use gantry_model::task::Task;
+use gantry_model::task_volume::LocalVolume;
+use gantry_resources::application::{Application, LABEL_STACK};
+use gantry_resources::volume::Volume;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+const ADD_CONSTRAINT: &str = "add deploy.placement.constraints: [node.hostname == NAME]";
+
+/// Where a deployment comes from.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Origin {
+    /// The node that has the client's files. `None` if the client is remote, or has not read any files.
+    pub node: Option<NodeId>,
+    /// Whether it is a rollback. That moves no pin, because the data on the earlier node is stale.
+    pub is_rollback: bool,
+}
+
+/// What a deployment does to the pins of its application.
+#[derive(Debug, Default)]
+pub struct Pins {
+    /// The writes of the records.
+    pub changes: Vec<Change>,
+    /// What the user may not expect.
+    pub warnings: Vec<String>,
+}
+
+/// Why a service could not run with its host paths.
+#[derive(Debug, thiserror::Error)]
+#[error("service {service}: {reason}")]
+pub struct PinError {
+    /// The name of the service.
+    pub service: String,
+    /// The cause and its remedy.
+    pub reason: ValidationError,
+}
+
+/// Returns the names of the records that pin a service.
+pub(crate) fn records_of(spec: &ServiceSpec) -> Vec<String> {
+    if spec.mode.is_by_node() {
+        return Vec::new();
+    }
+    Volume::host_path_records(&spec.labels, &spec.task_template)
+}
+
+/// Pins the new host paths of a deployment, and moves those for which a constraint names another node.
+///
+/// # Errors
+///
+/// Fails if it is not clear which node has a new path, if a service could not run on the node of its paths, or if a
+/// path that is to move is still in use.
+pub fn plan(
+    state: &State,
+    application: &str,
+    deployment: &Application,
+    origin: &Origin,
+    now: Timestamp,
+    ids: &mut Ids,
+) -> Result<Pins, PinError> {
+    let written = || deployment.services.values().map(|service| &service.spec);
+    let mut specs: Vec<&ServiceSpec> = written().filter(|spec| !records_of(spec).is_empty()).collect();
+    if specs.is_empty() {
+        return Ok(Pins::default());
+    }
+    // The other services with the same path follow these.
+    specs.sort_by_cached_key(|spec| !names_node(spec));
+    let is_kept = |service: &&Arc<Service>| {
+        !deployment.remove_first.contains(&service.id)
+            && !deployment.remove_last.contains(&service.id)
+            && written().all(|spec| spec.name != service.spec.name)
+    };
+    let kept = state.services_of_stack(application).filter(is_kept).map(|service| &service.spec);
+    let mut mounted = BTreeMap::new();
+    for spec in kept.chain(specs.iter().copied()) {
+        mounted.extend(records_of(spec).into_iter().map(|name| (name, names_node(spec))));
+    }
+    let mut pinner = Pinner { draft: Draft::new(state, now, ids), origin, mounted, warnings: Vec::new() };
+    for spec in specs {
+        // Nothing may prevent `compose stop`. The service is checked when it starts again.
+        if let Err(reason) = pinner.service(spec)
+            && !spec.is_stopped()
+        {
+            return Err(PinError { service: spec.name.clone(), reason });
+        }
+    }
+    Ok(Pins { changes: pinner.draft.finish().changes, warnings: pinner.warnings })
+}
+
+/// Returns the constraints that a service has when it runs. Validation reports invalid ones.
+fn constraints(spec: &ServiceSpec) -> Constraints {
+    let mut texts = spec.task_template.placement.constraints.clone();
+    texts.retain(|text| text != STOPPED_CONSTRAINT);
+    Constraints::parse(&texts).unwrap_or_default()
+}
+
+fn names_node(spec: &ServiceSpec) -> bool {
+    constraints(spec).names_node()
+}
+
+fn refuse<T>(reason: String) -> Result<T, ValidationError> {
+    Err(ValidationError::Precondition(reason))
+}
+
+fn hostname<'s>(state: &'s State, node: &'s NodeId) -> &'s str {
+    state.node(node).map_or(node.as_str(), |node| node.description.hostname.as_str())
+}
+
+fn pin_to(draft: &mut Draft<'_>, name: &str, node: &NodeId) {
+    put(draft, name, &Volume { node_id: node.clone(), ..Volume::default() });
+}
+
+/// Returns all pins of the application that the record `name` belongs to.
+fn of_application<'s>(state: &'s State, name: &str) -> Vec<Typed<'s, Volume>> {
+    let Some(own) = Volume::host_path(name) else { return Vec::new() };
+    let is_own = |other: &Typed<'s, Volume>| {
+        Volume::host_path(&other.metadata.name).is_some_and(|other| other.application == own.application)
+    };
+    state.resources().all::<Volume>().filter(is_own).collect()
+}
+
+/// Returns those of them with the same path, including those of services that were removed or renamed.
+fn of_path<'s>(state: &'s State, name: &str) -> Vec<Typed<'s, Volume>> {
+    let mut pins = of_application(state, name);
+    pins.retain(|other| Volume::host_path(&other.metadata.name) == Volume::host_path(name));
+    pins
+}
+
+fn nodes_of_path<'s>(state: &'s State, name: &str) -> BTreeSet<&'s NodeId> {
+    of_path(state, name).into_iter().map(|other| &other.spec.node_id).collect()
+}
+
+/// The pins of one deployment, while they are decided.
+struct Pinner<'p> {
+    draft: Draft<'p>,
+    origin: &'p Origin,
+    /// The records that services will mount after the deployment, and whether a constraint names their node.
+    mounted: BTreeMap<String, bool>,
+    warnings: Vec<String>,
+}
+
+impl Pinner<'_> {
+    fn service(&mut self, spec: &ServiceSpec) -> Result<(), ValidationError> {
+        let constraints = constraints(spec);
+        let nodes = self.draft.state.nodes().iter();
+        let suited: Vec<Arc<Node>> = nodes.filter(|node| constraints.met_by(node)).cloned().collect();
+        if suited.is_empty() {
+            // The check of the deployment says so, with the constraints.
+            return Ok(());
+        }
+        let (may_move, mut is_new) = (!self.origin.is_rollback && !spec.is_stopped(), false);
+        for name in records_of(spec) {
+            let is_pinned = stored(&self.draft.state, &name).is_some();
+            if constraints.names_node() && (may_move || !is_pinned) {
+                self.follow_constraint(&name, &suited)?;
+            } else if !is_pinned {
+                let node = self.first_node(&name)?;
+                pin_to(&mut self.draft, &name, &node);
+                is_new = true;
+            }
+        }
+        self.check(spec, &constraints, is_new)
+    }
+
+    /// Chooses the node for a new record of a service whose constraints name none.
+    fn first_node(&self, name: &str) -> Result<NodeId, ValidationError> {
+        let (state, data) = (&self.draft.state, Volume::describe(name));
+        let nodes = nodes_of_path(state, name);
+        if nodes.len() > 1 {
+            return refuse(format!(
+                "the application has used {data} on several nodes. To choose one, {ADD_CONSTRAINT}"
+            ));
+        }
+        if let Some(node) = nodes.first().copied().or_else(|| Some(&only(state.nodes().iter())?.id)) {
+            return Ok(node.clone());
+        }
+        let Some(origin) = &self.origin.node else {
+            return refuse(format!(
+                "cannot tell which node has {data}. Run `gantry up` on that node, or {ADD_CONSTRAINT}. If all nodes have it, use the long syntax with bind.create_host_path: false"
+            ));
+        };
+        // On another manager, the project may be in another directory. Then `./data` is another path, and empty.
+        let is_replaced = |old: &Typed<'_, Volume>| {
+            old.spec.node_id != *origin && !self.mounted.contains_key(Volume::name_of(&old.metadata.name))
+        };
+        match of_application(state, name).into_iter().find(is_replaced) {
+            Some(old) => refuse(format!(
+                "{data} would be pinned to this node, but the application has used {} on node {}. Run `gantry up` there, or {ADD_CONSTRAINT}. If that data is no longer needed, run `gantry resource rm volume {}`",
+                Volume::describe(&old.metadata.name),
+                hostname(state, &old.spec.node_id),
+                old.metadata.name
+            )),
+            None => Ok(origin.clone()),
+        }
+    }
+
+    /// Pins a record to the node that a constraint names. Services that have shared the path follow, unless their own
+    /// constraints name a node.
+    fn follow_constraint(&mut self, name: &str, suited: &[Arc<Node>]) -> Result<(), ValidationError> {
+        let state = &self.draft.state;
+        let from = record(state, name).map(|pin| &pin.node_id);
+        // A machine that has joined again is in the cluster twice, with one host name.
+        let rank = |node: &&Arc<Node>| (node.status.state == NodeState::Ready, Some(&node.id) == from);
+        let Some(to) = suited.iter().max_by_key(rank) else { return Ok(()) };
+        let mut moving = Vec::new();
+        for Typed { metadata, spec, .. } in of_path(state, name) {
+            let shared = Volume::name_of(&metadata.name);
+            let follows = Some(&spec.node_id) == from && self.mounted.get(shared) != Some(&true);
+            if spec.node_id == to.id || !(shared == name || follows) {
+                continue;
+            }
+            // A copy that was made before the writer stopped would lack its last writes.
+            if let Some((task, node)) = writer(state, &metadata.name, &spec.node_id) {
+                return refuse(format!(
+                    "move {} to node {}: service {} still uses it on node {}. Stop it with `gantry compose stop`, copy the data, and run `gantry up` again",
+                    Volume::describe(name),
+                    to.description.hostname,
+                    task.service_name,
+                    node.description.hostname
+                ));
+            }
+            moving.push(metadata.name.clone());
+        }
+        if let Some(from) = from.filter(|from| **from != to.id) {
+            self.warnings.push(format!(
+                "{} is now pinned to node {}. Nothing was copied from node {}",
+                Volume::describe(name),
+                to.description.hostname,
+                hostname(state, from)
+            ));
+        }
+        for name in moving.iter().map(String::as_str).chain([name]) {
+            pin_to(&mut self.draft, name, &to.id);
+        }
+        Ok(())
+    }
+
+    /// Refuses a service that could never run where its data is, and tells the user where that is.
+    fn check(
+        &mut self,
+        spec: &ServiceSpec,
+        constraints: &Constraints,
+        is_new: bool,
+    ) -> Result<(), ValidationError> {
+        let Location { node, volume } = match locate_service(&self.draft.state, spec) {
+            Ok(Some(location)) => location,
+            Err(split @ Unavailable::Split(_)) => {
+                return refuse(format!(
+                    "{split}. To use a host path on the node of a volume, {ADD_CONSTRAINT}"
+                ));
+            }
+            // Its tasks wait, and say why.
+            Ok(None) | Err(_) => return Ok(()),
+        };
+        let (service, data, host) = (&spec.name, Volume::describe(&volume), &node.description.hostname);
+        if !constraints.met_by(&node) {
+            return refuse(format!(
+                "{data} is on node {host}, which does not meet the constraints. To use another node, copy the data there, {ADD_CONSTRAINT}, and run `gantry up`"
+            ));
+        }
+        if constraints.names_node() || self.draft.state.nodes().len() < 2 {
+            return Ok(());
+        }
+        if self.origin.node.as_ref().is_some_and(|origin| *origin != node.id) {
+            self.warnings.push(format!(
+                "service {service} uses {data} on node {host}, and not the files on this node"
+            ));
+        } else if is_new {
+            self.warnings.push(format!("service {service} runs only on node {host}, which has {data}"));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the pin of a service in the task's application that mounts one of the task's volumes. If the task created
+/// the volume on another node, that service could never run.
+pub(super) fn of_sharer(state: &State, task: &Task, needs: &[Need]) -> Option<Location> {
+    let application = task.service_labels.get(LABEL_STACK).filter(|_| !needs.is_empty())?;
+    // A deployment creates services in the order of their dependencies, so some exist only in the application.
+    let planned = state.resources().get::<Application>(application).into_iter();
+    let planned = planned.flat_map(|it| it.spec.services.values()).map(|service| &service.spec);
+    let mut specs = state.services_of_stack(application).map(|service| &service.spec).chain(planned);
+    specs.find_map(|spec| {
+        let volume = records_of(spec).into_iter().next()?;
+        let node = state.node(&record(state, &volume)?.node_id)?;
+        let is_shared = |need: &Need| {
+            spec.task_template
+                .mounts()
+                .iter()
+                .any(|mount| mount.is_node_bound() && mount.source == need.record)
+                && reported(node, &need.name) != Some(&LocalVolume::Portable)
+        };
+        needs.iter().any(is_shared).then(|| Location { node: Arc::clone(node), volume })
+    })
+}
+
+/// Pins a service of the previous release that has no live task: to the node of its last one, or to the only node.
+pub(super) fn observe_idle(draft: &mut Draft<'_>, service: &Service) {
+    let (state, mut names) = (&draft.state, records_of(&service.spec));
+    names.retain(|name| stored(state, name).is_none());
+    if names.is_empty() {
+        return;
+    }
+    let last =
+        state.tasks_of_service(&service.id).filter(|task| is_placed(task)).max_by_key(|task| task.created_at);
+    let node = last.map(|task| &task.node_id).or_else(|| Some(&only(state.nodes().iter())?.id));
+    let Some(node) = node.cloned() else { return };
+    for name in names {
+        pin_to(draft, &name, &node);
+    }
+}
