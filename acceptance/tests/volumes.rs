@@ -25,8 +25,10 @@ const APPLICATION_CASES: &[Case<Fixture>] = &[
     full("a container and its successor never write at once", one_writer),
 ];
 
-const CLUSTER_APPLICATION_CASES: &[Case<Fixture>] =
-    &[full("a bind mount pins its service to the node where up first ran", pinned)];
+const CLUSTER_APPLICATION_CASES: &[Case<Fixture>] = &[
+    full("a bind mount pins its service to the node where up first ran", pinned),
+    full("compose run goes to the worker that has the volume, with the image and the secrets", one_off),
+];
 
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
@@ -390,6 +392,31 @@ fn pinned(fixture: &Fixture) {
     nodes.docker(1).ok(&format!("node update --availability active {home}"));
     fixture.up(file);
     assert_eq!(nodes.container_of("app_db").0, 2);
+}
+
+fn one_off(fixture: &Fixture) {
+    let (nodes, worker) = (&fixture.nodes, fixture.nodes.hostname(3));
+    nodes.docker(1).ok(&format!("node demote {worker}"));
+    wait::until("the node is a worker", WAIT_TIMEOUT, || {
+        let is_manager = nodes.docker(3).get("info")?["Swarm"]["ControlAvailable"] == true;
+        wait::that(!is_manager, "it is a manager")
+    });
+    fixture.write("Dockerfile", "FROM sample:1\nCOPY word /built\n");
+    fixture.write("word", "word ");
+    fixture.up(&format!(
+        "services:
+  db: {{image: sample:1, volumes: ['data:/data'], deploy: {{placement: {{constraints: [node.hostname == {worker}]}}}}}}
+  tool: {{build: ., profiles: [tools], volumes: ['data:/data'], secrets: [word]}}
+volumes: {{data: {{}}}}
+secrets: {{word: {{file: word}}}}"
+    ));
+    fixture.exec("db", &["sh", "-c", "echo row > /data/row"]);
+    let read = fixture.done(&["run", "-T", "-q", "tool", "cat", "/built", "/run/secrets/word", "/data/row"]);
+    assert_eq!(read, "word word row");
+    fixture.done(&["down", "--volumes"]);
+    let left: String =
+        nodes.all().iter().map(|docker| docker.ok("ps -aq") + &docker.ok("volume ls -q")).collect();
+    assert_eq!(left, "");
 }
 
 fn shared_objects(fixture: &Fixture) {

@@ -169,8 +169,6 @@ services:
   db:
     image: sample:1
     volumes: [data:/data]
-    # `compose run` needs the volume on the client's node.
-    deploy: {placement: {constraints: [node.hostname == node1]}}
   web:
     image: sample:1
     depends_on: [db]

@@ -12,6 +12,7 @@ pub mod write;
 use crate::backend::LogState;
 use crate::config::{LocalInfo, LocalNodeState};
 use crate::error::{Error, Result};
+use crate::executor::ImageSource;
 use crate::manager::Manager;
 use crate::manager::events::ClusterEvent;
 use crate::node::{ClusterConfig, Layout, Node, Settings};
@@ -141,6 +142,15 @@ impl Cluster {
                 tokio::time::timeout(std::time::Duration::from_secs(1), node.agent().report_volumes()).await,
             );
         }
+    }
+
+    /// Returns the source of the images that only the managers have.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is in no cluster.
+    pub fn image_source(&self) -> Result<ImageSource> {
+        Ok(ImageSource::new(self.inside()?.agent().calls().clone()))
     }
 
     /// The state as this manager knows it. It may be old, but nobody waits for it.

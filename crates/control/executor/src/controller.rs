@@ -43,7 +43,7 @@ pub(crate) struct Images {
 
 impl Images {
     /// Ensures that the image of a specification exists here.
-    async fn ensure(&self, spec: &ContainerSpec) -> Result<(), TaskError> {
+    pub(crate) async fn ensure(&self, spec: &ContainerSpec) -> Result<(), TaskError> {
         let policy = spec.pull_policy.unwrap_or_default();
         if spec.image_id.is_empty() {
             return Ok(self.puller.ensure(&spec.image, policy, spec.pull_auth.as_ref()).await?);
@@ -52,7 +52,7 @@ impl Images {
     }
 
     /// The same for an image that its container mounts. An id stands for one that only a manager can give.
-    async fn ensure_mounted(&self, image: &str, spec: &ContainerSpec) -> Result<(), TaskError> {
+    pub(crate) async fn ensure_mounted(&self, image: &str, spec: &ContainerSpec) -> Result<(), TaskError> {
         if Digest::parse(image).is_ok() {
             return self.fetch(image, "").await;
         }

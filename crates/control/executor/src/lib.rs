@@ -44,11 +44,10 @@ use gantry_model::load::ServiceLoad;
 use gantry_model::network::Network;
 use gantry_model::node::{NodeDescription, PathProblem};
 use gantry_model::overlay::OverlayState;
-use gantry_model::service::ServiceSpec;
+use gantry_model::service::{ContainerSpec, ServiceSpec};
 use gantry_model::task::Task;
 use gantry_model::task_volume::Inventory;
 use gantry_network::Networks;
-use gantry_planner::State;
 use gantry_router::HttpIngress;
 use parking_lot::RwLock;
 use std::collections::HashSet;
@@ -61,6 +60,7 @@ use tokio_stream::wrappers::ReceiverStream;
 pub use container::{COMPANION, LABEL_SERVICE_NAME, LABEL_TASK_ID, outline, outline_of_mount, restart_count};
 pub use describe::Description;
 pub use functions::LABEL_HOST as LABEL_FUNCTION_HOST;
+pub use one_off::OneOffData;
 pub use preflight::Candidate;
 pub use run_logs::RunLogs;
 
@@ -69,12 +69,31 @@ pub fn single(
     engine: &Engine,
     service: ServiceSpec,
     asked: CreateRequest,
-    state: &State,
+    data: OneOffData,
     hostname: &str,
 ) -> Result<CreateRequest, TaskError> {
     let company = |name: &str| controller::colocated_container(engine, name, 1);
     let socket = engine.config().api_socket.as_deref();
-    one_off::request(service, asked, state, hostname, socket, company).map_err(TaskError::from)
+    one_off::request(service, asked, data, hostname, socket, company).map_err(TaskError::from)
+}
+
+/// Gets the image of a container and those that it mounts, as for a task.
+///
+/// # Errors
+///
+/// Fails if neither a registry nor a manager provides one of them.
+pub async fn ensure_images(
+    puller: Arc<Puller>,
+    source: ImageSource,
+    spec: &ContainerSpec,
+) -> Result<(), TaskError> {
+    let images = Images { puller, source };
+    images.ensure(spec).await?;
+    let mounted: Vec<&str> = spec.mounted_images().collect();
+    for name in mounted {
+        images.ensure_mounted(name, spec).await?;
+    }
+    Ok(())
 }
 
 /// The executor of this node.

@@ -4,35 +4,58 @@ use crate::container::{self, SpecError};
 use gantry_cluster::executor::TaskContext;
 use gantry_engine::CreateRequest;
 use gantry_model::container::ProcessConfig;
+use gantry_model::secret::{Config, Secret};
 use gantry_model::service::ServiceSpec;
 use gantry_model::task::{NetworkAttachment, Task};
-use gantry_planner::State;
+use gantry_planner::{State, find};
+use serde::{Deserialize, Serialize};
 use std::path::Path;
 
 /// The labels that only containers of tasks have.
 const LABELS_TASK: &str = "com.docker.swarm.";
 
+/// The secrets and configs of a container. Only managers have them, and the container may run on a worker.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct OneOffData {
+    secrets: Vec<Secret>,
+    configs: Vec<Config>,
+}
+
+impl OneOffData {
+    /// Looks up what a service refers to, and writes the ids into it. The request for the container reports what is
+    /// missing.
+    pub fn resolve(state: &State, service: &mut ServiceSpec) -> Self {
+        let mut data = Self::default();
+        let Some(container) = &mut service.task_template.container_spec else { return data };
+        for reference in &mut container.secrets {
+            if let Ok(secret) = find::referenced_secret(state, reference) {
+                reference.secret_id = secret.id.clone();
+                data.secrets.push(Secret::clone(secret));
+            }
+        }
+        for reference in &mut container.configs {
+            if let Ok(config) = find::referenced_config(state, reference) {
+                reference.config_id = config.id.clone();
+                data.configs.push(Config::clone(config));
+            }
+        }
+        data
+    }
+}
+
 /// The request for the container. What `asked` says goes before the service's specification. The service need not exist.
 pub fn request(
     service: ServiceSpec,
     asked: CreateRequest,
-    state: &State,
+    data: OneOffData,
     hostname: &str,
     socket: Option<&Path>,
     company: impl Fn(&str) -> Result<String, SpecError>,
 ) -> Result<CreateRequest, SpecError> {
     let mut template = service.task_template;
     template.singleton = false;
-    // Managers look these up when a service is created.
     if let Some(container) = &mut template.container_spec {
-        for reference in container.secrets.iter_mut().filter(|reference| reference.secret_id.is_empty()) {
-            let found = state.secrets().iter().find(|secret| secret.spec.name == reference.secret_name);
-            reference.secret_id = found.map(|secret| secret.id.clone()).unwrap_or_default();
-        }
-        for reference in container.configs.iter_mut().filter(|reference| reference.config_id.is_empty()) {
-            let found = state.configs().iter().find(|config| config.spec.name == reference.config_name);
-            reference.config_id = found.map(|config| config.id.clone()).unwrap_or_default();
-        }
         // That of a service's container.
         container.container_name.clear();
     }
@@ -53,8 +76,8 @@ pub fn request(
         task: task.into(),
         node_id: Default::default(),
         hostname: hostname.to_owned(),
-        secrets: state.secrets().iter().map(|secret| secret.as_ref().clone()).collect(),
-        configs: state.configs().iter().map(|config| config.as_ref().clone()).collect(),
+        secrets: data.secrets,
+        configs: data.configs,
     };
     Ok(merged(container::request(&context, socket, company)?, asked))
 }

@@ -34,6 +34,8 @@ const TABLE: &[(&str, Requirement)] = &[
     ("POST /gantry/nodes/{id}/connect /gantry/login /gantry/login/begin /gantry/login/finish", Nothing),
     ("GET /containers/json", Any(Read, Kind::Container)),
     ("POST /containers/create /gantry/services/containers", Any(Create, Kind::Container)),
+    // The body brings its own secrets, and the container passes the usual admission.
+    ("POST /gantry/services/containers/forwarded", Any(Create, Kind::Container)),
     ("POST /containers/prune", Any(Delete, Kind::Container)),
     (
         "GET /containers/{id}/json /containers/{id}/top /containers/{id}/stats /containers/{id}/changes",
@@ -106,6 +108,8 @@ const TABLE: &[(&str, Requirement)] = &[
     ("POST /gantry/applications/{name}/check /gantry/applications/{name}/lock", Any(Read, Kind::Service)),
     // It tells which files and devices the host has.
     ("POST /gantry/tasks/check", Everything),
+    // It gets any image of the managers, under any name.
+    ("POST /gantry/tasks/images", Everything),
     ("POST /gantry/settled", Any(Read, Kind::Service)),
     ("GET /gantry/applications/{name} /gantry/applications/{name}/secret-key", Any(Read, Kind::Service)),
     (

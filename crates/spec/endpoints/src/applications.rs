@@ -1,8 +1,8 @@
 //! Applications and their deployments (docs/applications.md), and what Gantry adds to services.
 
 use crate::content::{Empty, Json};
-use gantry_api::container::{CreateBody, CreateResponse};
-use gantry_model::id::TaskId;
+use gantry_api::container::CreateBody;
+use gantry_model::id::{NodeId, TaskId};
 use gantry_model::service::ServiceSpec;
 use gantry_resources::application::api::{DeployRequest, DeployResponse};
 use gantry_resources::application::{ApplicationStatus, SecretKey};
@@ -41,11 +41,12 @@ endpoints! {
         name: String,
     } -> 204 Empty;
 
-    /// Creates a container like those of a service, but without a task, as for `compose run`.
+    /// Creates a container like those of a service, but without a task, as for `compose run`. If the service has its
+    /// data on another node, the container is created there.
     CreateOneOffContainer: POST "/gantry/services/containers" {
         /// The name of the container.
         name: Option<String>,
-    } body(OneOffContainer) -> 201 Json<CreateResponse>;
+    } body(OneOffContainer) -> 201 Json<OneOffCreated>;
 
     /// Waits until published ports and DNS names lead to the tasks that are running now.
     WaitUntilSettled: POST "/gantry/settled" {} -> 204 Empty;
@@ -75,6 +76,19 @@ pub struct OneOffContainer {
     pub container: CreateBody,
     /// Whether the container also gets the service's network aliases.
     pub use_aliases: bool,
+}
+
+/// A one-off container that was created.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct OneOffCreated {
+    /// The id of the container.
+    pub id: String,
+    /// Settings that have no effect.
+    pub warnings: Vec<String>,
+    /// The node that has the container, unless that is the one that got the request.
+    #[serde(rename = "NodeID", default, skip_serializing_if = "Option::is_none")]
+    pub node_id: Option<NodeId>,
 }
 
 /// A route of the HTTP ingress.

@@ -1,5 +1,6 @@
 //! Endpoints that only Gantry's own programs use. They can change in any release, so most bodies are not described.
 
+use crate::applications::OneOffCreated;
 use crate::content::{Empty, Json, Tar};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,12 @@ endpoints! {
 
     /// Returns why this node could not run a task of a service, or `null`.
     CheckTask: POST "/gantry/tasks/check" {} body(Value) -> 200 Json<Option<String>>;
+
+    /// Gets the images of a container spec onto this node, from registries or from the managers.
+    EnsureImages: POST "/gantry/tasks/images" {} body(Value) -> 200 Json<()>;
+
+    /// Creates a one-off container on this node, with the secrets and configs that a manager has looked up.
+    CreateForwardedContainer: POST "/gantry/services/containers/forwarded" {} body(Value) -> 201 Json<OneOffCreated>;
 
     /// Sets the faults that this node injects.
     SetInjections: PUT "/gantry/injections" {} body(Value) -> 200 Json<()>;

@@ -291,6 +291,27 @@ impl Pinner<'_> {
     }
 }
 
+/// Returns the node that has the data of a one-off container like those of a service, or `None` if it needs none.
+/// A host path that is not pinned yet is that of `here`, the node that the client has asked.
+///
+/// # Errors
+///
+/// Says why no node can give the container its data.
+pub fn locate_one_off(
+    state: &State,
+    spec: &ServiceSpec,
+    here: &NodeId,
+    now: Timestamp,
+) -> Result<Option<Location>, Unavailable> {
+    // The draft is not written, so its ids do not matter.
+    let mut ids = Ids::new([0; 32]);
+    let mut draft = Draft::new(state, now, &mut ids);
+    for name in records_of(spec).iter().filter(|name| stored(state, name).is_none()) {
+        pin_to(&mut draft, name, only(nodes_of_path(state, name).into_iter()).unwrap_or(here));
+    }
+    locate_service(&draft.state, spec)
+}
+
 /// Returns the pin of a service in the task's application that mounts one of the task's volumes. If the task created
 /// the volume on another node, that service could never run.
 pub(super) fn of_sharer(state: &State, task: &Task, needs: &[Need]) -> Option<Location> {

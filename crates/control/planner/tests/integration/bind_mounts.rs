@@ -8,7 +8,7 @@ use gantry_model::service::{ServiceMode, ServiceSpec};
 use gantry_model::task::{PendingCause, Task};
 use gantry_planner::application::{self, Submission};
 use gantry_planner::validate::ValidationError;
-use gantry_planner::volume::pin::Origin;
+use gantry_planner::volume::pin::{Origin, locate_one_off};
 use gantry_planner::{Change, Object, upgrade};
 use gantry_resources::Resource;
 use gantry_resources::application::{Application, Component, LABEL_DIR, LABEL_SERVICE, LABEL_STACK};
@@ -206,6 +206,21 @@ fn a_pin_and_the_volumes_of_its_service_are_on_one_node() {
     assert_eq!([nodes_of(&world, "seed"), nodes_of(&world, "web")], [[node(2)], [node(2)]]);
     let split = refusal(&mut world, from(1), [service("seed", &["/shop/conf", "files"])]);
     assert!(split.contains("on different nodes"), "{split}");
+}
+
+#[test]
+fn a_one_off_container_runs_where_its_service_has_data() {
+    let mut world = World::new(2);
+    up(&mut world, from(2), [service("db", &[DATA, "data-{{.Task.Slot}}"])]).unwrap();
+    let located = |sources: &[&str]| {
+        let found = locate_one_off(&world.state, &service("tool", sources), &node(1), world.now);
+        found.map(|location| location.map(|location| location.node.id.clone()))
+    };
+    assert_eq!(located(&["new"]), Ok(None));
+    assert_eq!(located(&[DATA]), Ok(Some(node(2))));
+    assert_eq!(located(&["data-{{.Task.Slot}}"]), Ok(Some(node(2))));
+    assert_eq!(located(&["/shop/out"]), Ok(Some(node(1))));
+    assert!(located(&["/shop/out", "data-1"]).unwrap_err().to_string().contains("on different nodes"));
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod conflicts;
 pub(super) mod deploy;
 mod dry_run;
 mod extensions;
+mod one_off;
 mod ports;
 mod preflight;
 
@@ -39,6 +40,7 @@ pub(super) fn routes() -> Routes {
         .route("/services/{id}/logs", get(logs))
         .raw_endpoint::<CheckTask, _>(preflight::answer)
         .endpoint(settled)
+        .merge(one_off::routes())
 }
 
 /// How many random names are tried for a service before the last error is returned.

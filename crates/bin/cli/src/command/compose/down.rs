@@ -11,6 +11,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use clap::Args;
+use futures_util::{StreamExt, stream};
 use gantry_compose::Project;
 use gantry_compose::application::LABEL_PROJECT;
 use gantry_resources::application::api::DeployRequest;
@@ -22,6 +23,9 @@ use std::time::Duration;
 const LABEL_SERVICE_ID: &str = "com.docker.swarm.service.id";
 /// How often the managers are asked whether the containers are gone.
 const POLL_INTERVAL: Duration = Duration::from_millis(60);
+
+/// How many nodes are asked for their one-off containers at a time.
+const NODE_CONCURRENCY: usize = 16;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -104,6 +108,9 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         report.say(project::key(service), "stopping", false);
     }
     remove_singles(&name, context).await?;
+    if info.int("Swarm.Nodes") > 1 {
+        remove_singles_elsewhere(&name, context).await;
+    }
     // A `gantry up` may have been waiting. Its containers would never go, and it needs the secrets.
     let redeployed = async {
         loop {
@@ -183,6 +190,17 @@ async fn remove_singles(name: &str, context: &Context) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Removes those that ran with the data of their service. A node that does not answer must not prevent the rest.
+async fn remove_singles_elsewhere(name: &str, context: &Context) {
+    let nodes = Nodes::all(context).await.unwrap_or_default();
+    let remove = |node: Context| async move {
+        if let Err(error) = remove_singles(name, &node).await {
+            eprintln!("WARNING: remove the one-off containers of {name}: {}", error.sentence());
+        }
+    };
+    stream::iter(nodes).for_each_concurrent(NODE_CONCURRENCY, remove).await;
 }
 
 /// Waits until the containers of an application, or those that more filters select, are gone from a node, so that nothing

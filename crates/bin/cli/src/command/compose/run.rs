@@ -13,7 +13,9 @@ use crate::table;
 use crate::terminal::{stdin_is_terminal, stdout_is_terminal};
 use clap::Args;
 use gantry_endpoints::applications::{CreateOneOffContainer, OneOffContainer};
+use gantry_model::pull_auth::PullAuth;
 use gantry_model::service::{PublishMode, ServiceSpec};
+use gantry_resources::application::LABEL_DIR;
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -124,7 +126,12 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         quiet_build: arguments.quiet_build,
     };
     let mut application = up::prepare(&mut project, &options, context).await?;
-    let spec = application.services.remove(service).unwrap_or_default();
+    let mut spec = application.services.remove(service).unwrap_or_default();
+    // With this label, the pins of its bind mounts count. Their node may have to pull the image.
+    spec.labels.insert(LABEL_DIR.to_owned(), project.dir.clone());
+    if let Some(container) = &mut spec.task_template.container_spec {
+        container.pull_auth = context.config()?.header_for(&container.image)?.map(PullAuth::new);
+    }
     let is_interactive =
         !arguments.detach && !arguments.no_tty && stdin_is_terminal() && stdout_is_terminal();
     let words = arguments.words(&spec, command, is_interactive);
@@ -138,6 +145,14 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let body = OneOffContainer { service: spec, container, use_aliases: arguments.use_aliases };
     let created = context.client.call(CreateOneOffContainer { name, body }).await?;
     created.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
+    let elsewhere = created.node_id.as_ref().map(|node| context.on_node(node.as_str()));
+    let names_host = !arguments.volume.is_empty() || !arguments.publish.is_empty() || arguments.service_ports;
+    if elsewhere.is_some() && names_host {
+        eprintln!(
+            "WARNING: the container runs on the node that has the data of {service}, so --volume and published ports refer to that node"
+        );
+    }
+    let context = elsewhere.as_ref().unwrap_or(context);
     if arguments.detach {
         context.client.post(path(&created.id, "/start"), Query::new()).await.map_err(start_status)?;
         table::line(&created.id);

@@ -1,0 +1,172 @@
+//! One-off containers, as of `compose run`. They are like those of a service, but belong to no task.
+//!
+//! Such a container must run where the service has its data, which may be a worker. So the manager admits the service
+//! and looks up its secrets, and the node admits the container, for the same client.
+
+use crate::daemon::{Daemon, Shared};
+use crate::routing::Routes;
+use axum::body::Body;
+use gantry_api::container::CreateBody;
+use gantry_api::error::ErrorBody;
+use gantry_auth::{Principal, admission, forwarded_identity};
+use gantry_endpoints::Endpoint;
+use gantry_endpoints::applications::{CreateOneOffContainer, OneOffContainer, OneOffCreated};
+use gantry_endpoints::internal::{CreateForwardedContainer, EnsureImages};
+use gantry_engine::CreateRequest;
+use gantry_executor::OneOffData;
+use gantry_http_server::{ApiError, Json, Reply, stream};
+use gantry_model::container::ReadOnlyDepth;
+use gantry_model::error::chain;
+use gantry_model::node::{Node, NodeState};
+use gantry_model::service::ContainerSpec;
+use gantry_planner::volume::Location;
+use gantry_planner::volume::pin::locate_one_off;
+use gantry_rbac::{Kind, Verb};
+use gantry_resources::volume::Volume;
+use http::{Request, StatusCode, header};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::net::UnixStream;
+
+/// The limit for a node's response, which has only an id and warnings.
+const MAX_RESPONSE_SIZE: usize = 1 << 20;
+
+/// The endpoints.
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .endpoint(create)
+        .raw_endpoint::<EnsureImages, _>(ensure_images)
+        .raw_endpoint::<CreateForwardedContainer, _>(create_forwarded)
+}
+
+/// All that a node needs to create the container.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Resolved {
+    name: Option<String>,
+    body: OneOffContainer,
+    data: OneOffData,
+}
+
+async fn create(
+    daemon: Shared,
+    principal: Principal,
+    CreateOneOffContainer { name, mut body }: CreateOneOffContainer,
+) -> Result<OneOffCreated, ApiError> {
+    if !body.use_aliases {
+        body.service.task_template.networks.iter_mut().for_each(|network| network.aliases.clear());
+    }
+    let state = daemon.cluster.state().await?;
+    if !principal.is_unlimited() {
+        principal.claim(
+            Verb::Create,
+            Kind::Container,
+            name.as_deref().unwrap_or_default(),
+            &mut body.service.labels,
+        )?;
+        admission::service::template(&daemon.authorizer, &principal, &state, &mut body.service)?;
+        // The client is known when this container is created, so its own admission sees all that it names.
+        if let Some(container) = &mut body.service.task_template.container_spec {
+            container.labels.retain(|key, _| !key.starts_with(gantry_engine::LABEL_SAME));
+        }
+    }
+    let operation = format!("create a container of service {}", body.service.name);
+    let here = daemon.cluster.info().node_id;
+    let location = locate_one_off(&state, &body.service, &here, daemon.cluster.now())
+        .map_err(|reason| ApiError::conflict(format!("{operation}: {reason}")))?;
+    let data = OneOffData::resolve(&state, &mut body.service);
+    let resolved = Resolved { name, body, data };
+    let Some(Location { node, volume }) = location.filter(|location| location.node.id != here) else {
+        return create_here(&daemon, &principal, resolved).await;
+    };
+    let host = &node.description.hostname;
+    if node.status.state != NodeState::Ready {
+        let data = Volume::describe(&volume);
+        return Err(ApiError::conflict(format!(
+            "{operation}: {data} is on node {host}, which is down. Try again when it is back"
+        )));
+    }
+    forward(&daemon, &principal, &node, &resolved).await.map_err(|error| {
+        ApiError::new(error.status, format!("{operation} on node {host}: {}", error.message))
+            .of_kind(error.kind)
+    })
+}
+
+async fn create_here(
+    daemon: &Daemon,
+    principal: &Principal,
+    Resolved { name, body, data }: Resolved,
+) -> Result<OneOffCreated, ApiError> {
+    let CreateBody { config, host_config, .. } = body.container;
+    let asked = CreateRequest {
+        name,
+        image_id: None,
+        anonymous_volumes: None,
+        platform: None,
+        spec: gantry_api::config::spec(config, host_config, ReadOnlyDepth::All)?,
+        networks: BTreeMap::new(),
+        files: Vec::new(),
+    };
+    let request = gantry_executor::single(&daemon.engine, body.service, asked, data, &daemon.name);
+    let request = request.map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let created = admission::container::create(&daemon.authorizer, principal, request).await?;
+    Ok(OneOffCreated { id: created.id.to_string(), warnings: created.warnings, node_id: None })
+}
+
+/// Lets another node get the images with the cluster's permissions, as for a task, and create the container with the
+/// client's.
+async fn forward(
+    daemon: &Daemon,
+    principal: &Principal,
+    node: &Node,
+    resolved: &Resolved,
+) -> Result<OneOffCreated, ApiError> {
+    if let Some(container) = &resolved.body.service.task_template.container_spec {
+        let connection = daemon.cluster.connect(node.id.as_str()).await?;
+        post::<()>(connection, EnsureImages::OPERATION.path, encode(container)?).await?;
+    }
+    let mut connection = daemon.cluster.connect(node.id.as_str()).await?;
+    forwarded_identity::forward_identity(&daemon.authorizer, principal, &mut connection).await?;
+    let created: OneOffCreated =
+        post(connection, CreateForwardedContainer::OPERATION.path, encode(resolved)?).await?;
+    Ok(OneOffCreated { node_id: Some(node.id.clone()), ..created })
+}
+
+fn encode(body: &impl Serialize) -> Result<Vec<u8>, ApiError> {
+    serde_json::to_vec(body).map_err(|error| failed(&error))
+}
+
+fn failed(error: &(impl std::error::Error + 'static)) -> ApiError {
+    ApiError::unavailable(format!("forward the request: {}", chain(error)))
+}
+
+/// Sends a request to a node. Its refusal keeps its status and its kind.
+async fn post<T: DeserializeOwned>(connection: UnixStream, path: &str, body: Vec<u8>) -> Result<T, ApiError> {
+    let request =
+        Request::post(path).header(header::HOST, "gantry").header(header::CONTENT_TYPE, "application/json");
+    let request = request.body(Body::from(body)).map_err(|error| failed(&error))?;
+    let response =
+        gantry_http_client::send_over(connection, request).await.map_err(|error| failed(&error))?;
+    let status = response.status();
+    let bytes = axum::body::to_bytes(Body::new(response.into_body()), MAX_RESPONSE_SIZE).await;
+    let bytes = bytes.map_err(|error| failed(&error))?;
+    if status.is_success() {
+        return serde_json::from_slice(&bytes).map_err(|error| failed(&error));
+    }
+    let refusal: ErrorBody = serde_json::from_slice(&bytes).map_err(|error| failed(&error))?;
+    Err(ApiError::new(status, refusal.message).of_kind(refusal.kind))
+}
+
+async fn ensure_images(daemon: Shared, Json(container): Json<ContainerSpec>) -> Reply {
+    let (puller, source) = (Arc::clone(&daemon.puller), daemon.cluster.image_source()?);
+    let ensured = gantry_executor::ensure_images(puller, source, &container).await;
+    ensured.map_err(|error| ApiError::unavailable(error.to_string()))?;
+    stream::json(&())
+}
+
+async fn create_forwarded(daemon: Shared, principal: Principal, Json(resolved): Json<Resolved>) -> Reply {
+    let created = create_here(&daemon, &principal, resolved).await?;
+    stream::with_status(StatusCode::CREATED, &created)
+}
