@@ -17,6 +17,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("containers end as soon as the user says", impatience),
     case("one service is removed with its volumes, and the rest runs on", one_service),
     full("volumes without names begin anew when asked", renewal),
+    full("anonymous volumes are renewed for the services that share them too", shared_renewal),
     full("output is shown until it is interrupted, and the application runs on", attached),
     full("what a flag can't do is refused, and nothing changes", refusals),
     full("a command runs under the names of its service", aliases),
@@ -205,6 +206,20 @@ volumes: {named: {}}");
     bench.exec("a", &["touch", "/data/old", "/named/old"]);
     bench.done(&["up", "-V"]);
     assert_eq!(bench.exec("a", &["sh", "-c", "ls /data /named"]), "/data:\n\n/named:\nold");
+}
+
+fn shared_renewal(bench: &Fixture) {
+    bench.up("services:
+  a: {image: sample:1, command: sleep 1000, volumes: [/data]}
+  b: {image: sample:1, command: sleep 1000, volumes_from: ['a:ro']}
+");
+    bench.exec("a", &["touch", "/data/old"]);
+    let refused = bench.compose(&["up", "-V", "a"]);
+    assert!(refused.code == 1 && refused.err.contains("service b mounts them"), "{refused:?}");
+    assert_eq!(bench.exec("a", &["ls", "/data"]), "old");
+    bench.done(&["up", "-V"]);
+    bench.exec("a", &["touch", "/data/new"]);
+    assert_eq!(bench.exec("b", &["ls", "/data"]), "new");
 }
 
 fn attached(bench: &Fixture) {

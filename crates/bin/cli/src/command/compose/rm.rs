@@ -9,11 +9,11 @@ use crate::client::{Call, segment};
 use crate::command::prompt;
 use crate::command::service::{converge::is_transient, update::read_spec};
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use clap::Args;
-use gantry_compose::Project;
 use gantry_compose::application::{LABEL_SERVICE, is_nameless_volume};
+use gantry_resources::application::api::DeployRequest;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -123,16 +123,45 @@ fn named_volumes(service: &Value) -> impl Iterator<Item = &str> {
     mounts.map(|mount| mount.text("Source")).filter(|source| !source.contains("{{"))
 }
 
-/// Removes the services of a project that have volumes without names, with these volumes. `up` makes both again.
-pub async fn remove_nameless(project: &Project, grace: Option<i64>, context: &Context) -> Result<()> {
-    let mut services = project::services(&project.name, context).await?;
+/// Removes the services of a deployment that have anonymous volumes, with these volumes, and the services that mount
+/// them through `volumes_from`. The deployment creates all of them again.
+pub async fn remove_nameless(
+    name: &str,
+    request: &DeployRequest,
+    grace: Option<i64>,
+    context: &Context,
+) -> Result<()> {
+    let is_deployed = |service: &Value| request.services.contains_key(project::key(service));
     let has_nameless = |service: &Value| {
         let mounts = service.list("Spec.TaskTemplate.ContainerSpec.Mounts");
         mounts.iter().any(|mount| mount.text("Source").contains("{{"))
     };
-    services.retain(|service| project.services.contains_key(project::key(service)) && has_nameless(service));
-    for service in &services {
+    let services = project::services(name, context).await?;
+    let (mut chosen, mut others): (Vec<Value>, Vec<Value>) =
+        services.into_iter().partition(|service| is_deployed(service) && has_nameless(service));
+    while let Some(index) =
+        others.iter().position(|other| chosen.iter().any(|owner| has_volumes_from(other, owner)))
+    {
+        let other = others.swap_remove(index);
+        if !is_deployed(&other)
+            && !request.remove_first.iter().any(|orphan| orphan == other.text("Spec.Name"))
+        {
+            return Err(Error::invalid(format!(
+                "renew the anonymous volumes of {name}: service {} mounts them through volumes_from, and is not part of this `up`. Name it too, or remove it first",
+                project::key(&other)
+            )));
+        }
+        chosen.push(other);
+    }
+    for service in &chosen {
         grace_period::give(service.text("ID"), grace, context).await?;
     }
-    remove(&project.name, &services, Volumes::Nameless, &mut Report::new(true), context).await
+    remove(name, &chosen, Volumes::Nameless, &mut Report::new(true), context).await
+}
+
+fn has_volumes_from(service: &Value, owner: &Value) -> bool {
+    let sources = service.list("Spec.TaskTemplate.ContainerSpec.GantryHostConfig.VolumesFrom").iter();
+    let mut services =
+        sources.filter_map(|source| source.as_str()?.strip_prefix("service:")?.split(':').next());
+    services.any(|name| name == owner.text("Spec.Name"))
 }

@@ -266,7 +266,7 @@ impl Up<'_> {
             grace_period::give(service.text("ID"), arguments.timeout, context).await?;
         }
         if arguments.renew_anon_volumes {
-            rm::remove_nameless(&self.project, arguments.timeout, context).await?;
+            rm::remove_nameless(&self.project.name, &request, arguments.timeout, context).await?;
         }
         if let Some(source) = &mut request.release_source {
             source.clone_from(&self.origin.text);
