@@ -16,13 +16,15 @@ impl Daemon {
     /// The `Swarm` section of `/info`.
     pub fn swarm_section(&self) -> serde_json::Value {
         let info = self.cluster.info();
+        // Docker's clients see a single machine as in no swarm, which they may let make or join one.
+        let mut shown = if info.alone { section(&LocalInfo::default()) } else { section(&info) };
         if info.alone {
-            // Docker's clients see a node that is in no swarm, which they may let make or join one.
-            let mut outside = section(&LocalInfo::default());
-            outside["GantryAlone"] = true.into();
-            return outside;
+            shown["GantryAlone"] = true.into();
         }
-        section(&info)
+        if let Some(cluster) = &info.cluster {
+            shown["GantryFeatureVersion"] = cluster.feature_version.into();
+        }
+        shown
     }
 
     /// Whether this node knows the cluster's objects.

@@ -142,6 +142,8 @@ pub struct Facts {
     pub has_other_nodes: bool,
     /// Whether the project's files are on this node, and not on a remote client.
     pub is_local: bool,
+    /// Whether the cluster has feature version 0, so that the previous release must be able to run its services.
+    pub is_upgrading: bool,
     /// The host name and the id of this node.
     pub this_node: Vec<String>,
     /// The node of a single machine, to evaluate placement constraints. Without it, all constraints are kept.

@@ -17,7 +17,7 @@ use crate::table::Keyed;
 use gantry_model::id::{ConfigId, ResourceId, SecretId};
 use gantry_model::node::EngineDescription;
 use gantry_model::secret::{Config, DataSpec, Secret};
-use gantry_model::service::Version;
+use gantry_model::service::{ContainerSpec, Version};
 use gantry_model::swarm::FEATURE_VERSION;
 use gantry_model::task::TaskStatus;
 use gantry_resources::application::{LABEL_STACK, is_part_of};
@@ -158,6 +158,17 @@ pub fn check_config(spec: &DataSpec) -> Result<(), ValidationError> {
         ))),
         None => Ok(()),
     }
+}
+
+/// Refuses a container whose tasks version 0 would reject.
+pub(crate) fn check_container(state: &State, container: &ContainerSpec) -> Result<(), ValidationError> {
+    let has_soft_limit = container.host.as_ref().is_some_and(|host| host.resources.memory_reservation != 0);
+    if has_soft_limit && state.feature_version() == 0 {
+        return Err(ValidationError::Precondition(
+            "GantryHostConfig.MemoryReservation: the previous release does not support it. Use Resources.Reservations.MemoryBytes, or raise the cluster's feature version".to_owned(),
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the secret key that version 0 keeps in a config, or an empty string. The first deployment copies it into

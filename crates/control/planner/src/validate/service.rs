@@ -3,7 +3,7 @@
 use super::{ValidationError, check_dns_name, handover, job, spec};
 use crate::allocator::{is_of_node, network_of};
 use crate::constraint::{Constraints, is_spread};
-use crate::state::State;
+use crate::state::{State, upgrade};
 use crate::volume;
 use crate::{find, team};
 use gantry_model::function::Function;
@@ -193,6 +193,7 @@ fn check_template(state: &State, template: &mut TaskSpec) -> Result<(), Validati
         return spec("ContainerSpec: missing in service spec");
     };
     check_container(container)?;
+    upgrade::check_container(state, container)?;
     check_secrets(state, container)?;
     check_configs(state, container)?;
     check_resources(template.resources.limits.as_ref())?;

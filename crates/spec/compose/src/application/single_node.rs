@@ -13,8 +13,9 @@ pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut D
         return;
     }
     relax_placement(subject, spec, notes);
-    // The job queue and the autoscaler calculate with reservations, and Compose has neither.
-    if !is_job(spec) && !is_scaled(spec) {
+    // The job queue and the autoscaler calculate with reservations, and Compose has neither. The previous release
+    // rejects a task with only a soft limit.
+    if !is_job(spec) && !is_scaled(spec) && !subject.facts.is_upgrading {
         relax_memory_reservation(subject, spec, notes);
     }
 }

@@ -138,6 +138,7 @@ pub async fn facts(project: &Project, context: &Context) -> Result<Facts> {
         devices,
         has_other_nodes,
         is_local,
+        is_upgrading: info.at("Swarm.GantryFeatureVersion").as_u64() == Some(0),
         this_node: texts([info.at("Name"), info.at("Swarm.NodeID")].into_iter()),
         ..Facts::default()
     })
