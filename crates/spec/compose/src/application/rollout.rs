@@ -68,6 +68,14 @@ fn lifecycle(
 ) -> Lifecycle {
     let writes = spec.task_template.writes_data();
     let is_asked = spec.labels.contains_key(LIFECYCLE_LABEL);
+    // A node of the previous release would not bring such a container back after a reboot.
+    if subject.facts.is_upgrading && !is_asked {
+        if writes {
+            let reason = "until you run `gantry swarm finalize-upgrade`, an unhealthy container is replaced, and a failed update is rolled back even if it has written data";
+            notes.ignore(subject.path("volumes"), reason);
+        }
+        return Lifecycle::Swarm;
+    }
     let is_once = writes
         && restart(subject, deploy.restart_policy.as_ref(), RestartCondition::Any).condition
             == Some(RestartCondition::Never);
