@@ -4,7 +4,7 @@ use super::{Application, Facts, HostFile, Image, application, service_name};
 use crate::schema::SERVICE_KEYS;
 use crate::{Host, ReadError, Request, Variables, load};
 use gantry_model::node::{Node, NodeRole};
-use gantry_model::service::{PublishMode, RestartCondition, UpdateOrder};
+use gantry_model::service::{LIFECYCLE_LABEL, PublishMode, RestartCondition, UpdateOrder};
 use std::collections::BTreeSet;
 
 /// What becomes of a key.
@@ -209,10 +209,47 @@ fn a_service_keeps_what_it_needs_when_it_is_replaced() {
         assert_eq!(order(alone), Some(UpdateOrder::StopFirst), "{alone}");
     }
     let restart = |web: &str| of(web).task_template.restart_policy.and_then(|policy| policy.condition);
-    assert_eq!(restart(""), Some(RestartCondition::OnFailure));
+    assert_eq!(restart(""), Some(RestartCondition::Never));
     assert_eq!(restart("restart: 'no'"), Some(RestartCondition::Never));
     assert_eq!(restart("restart: unless-stopped"), Some(RestartCondition::Any));
     assert_eq!(restart("deploy: {restart_policy: {delay: 1s}}"), Some(RestartCondition::Any));
+}
+
+#[test]
+fn a_service_has_the_lifecycle_of_compose_unless_it_asks_for_another() {
+    use RestartCondition::{Any, Never, OnFailure};
+    for (web, lifecycle, restart) in [
+        ("", Some("compose"), Never),
+        ("volumes: ['vol:/v']", Some("compose"), Never),
+        ("restart: always, volumes: ['vol:/v']", Some("compose"), Any),
+        ("restart: 'no', volumes: ['vol:/v:ro']", Some("compose"), Never),
+        ("restart: 'no', volumes: ['vol:/v']", Some("once"), Never),
+        ("x-gantry: {singleton: true}", Some("compose"), OnFailure),
+        ("x-gantry: {host: a.example, autoscale: {max: 9}}", Some("compose"), OnFailure),
+        ("x-gantry: {lifecycle: swarm}", Some("swarm"), OnFailure),
+        ("x-gantry: {schedule: '@daily'}", None, OnFailure),
+        ("deploy: {mode: replicated-job}", None, OnFailure),
+    ] {
+        let spec = made(web, &facts()).expect(web).services.remove("web").expect("web");
+        assert_eq!(spec.labels.get(LIFECYCLE_LABEL).map(String::as_str), lifecycle, "{web}");
+        let condition = spec.task_template.restart_policy.and_then(|policy| policy.condition);
+        assert_eq!(condition, Some(restart), "{web}");
+    }
+    let refusal = made("x-gantry: {lifecycle: other}", &facts()).expect_err("a refusal");
+    assert!(refusal.contains("services.web.x-gantry.lifecycle"), "{refusal}");
+}
+
+#[test]
+fn asking_for_a_rollback_onto_written_data_gives_a_warning() {
+    for (more, is_warned) in [
+        ("volumes: ['vol:/v']", true),
+        ("volumes: ['vol:/v:ro']", false),
+        ("volumes: ['vol:/v'], x-gantry: {lifecycle: swarm}", false),
+    ] {
+        let web = format!("deploy: {{update_config: {{failure_action: rollback}}}}, {more}");
+        let made = made(&web, &facts()).expect("an application");
+        assert_eq!(warned_keys(&made).contains(&"deploy.update_config.failure_action"), is_warned, "{more}");
+    }
 }
 
 #[test]
