@@ -101,9 +101,8 @@ fn tasks_that_are_rejected_keep_the_delay_too() {
     });
     let web = world.create(spec);
     world.steps(45);
-    // The first task, the one that was prepared in the first delay, and one for each delay since.
-    let count = world.state.tasks_of_service(&web).count();
-    assert!((4..=6).contains(&count), "{count} tasks in 45 seconds:\n{}", world.table());
+    // The first task, the one that was prepared in the first delay, and one after each delay of 10 and 20 seconds.
+    assert_eq!(world.state.tasks_of_service(&web).count(), 4, "{}", world.table());
 }
 
 #[test]

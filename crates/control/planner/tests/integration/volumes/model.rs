@@ -348,13 +348,18 @@ impl Model {
         for (index, replicas) in [1, 3, 3, 3].into_iter().enumerate() {
             self.scale(index, replicas);
         }
-        self.seconds(30);
-        let running = self.services.each_ref().map(|service| {
-            self.world.running(service).iter().map(|task| task.slot).collect::<BTreeSet<_>>().len()
-        });
-        if running != [1, 3, 3, 3] {
-            self.fail(&format!("only {running:?} tasks run in a healthy cluster"));
+        // A task that was killed during its restart delay has a successor with another delay, each of up to a minute.
+        let mut running = [0; 4];
+        for _ in 0..5 {
+            self.seconds(30);
+            running = self.services.each_ref().map(|service| {
+                self.world.running(service).iter().map(|task| task.slot).collect::<BTreeSet<_>>().len()
+            });
+            if running == [1, 3, 3, 3] {
+                return;
+            }
         }
+        self.fail(&format!("only {running:?} tasks run in a healthy cluster"));
     }
 }
 
