@@ -11,6 +11,7 @@ const EXAMPLE = `services:
   web:
     image: nginx
     ports: ["8080:80"]
+    restart: unless-stopped
 `;
 
 /** The page, for a new application or one that is there. */
