@@ -8,6 +8,7 @@ mod deployments;
 mod faults;
 mod keys;
 mod languages;
+mod lifecycle;
 mod nested_keys;
 mod ports;
 mod selection;
@@ -138,4 +139,5 @@ pub fn register(suite: &mut Suite) {
     suite.add_with("applications::cluster", || Fixture::new(3), &SHARED_CASES, Case::in_full_tier);
     suite.add("applications::failover", || Fixture::new(3), &[deployments::CLUSTER_CASES]);
     suite.add("applications::languages", || Fixture::new(1), &[languages::CASES]);
+    lifecycle::register(suite);
 }

@@ -1,7 +1,7 @@
 //! `gantry migrate`, with real Dockers: Debian 12's, and 28.5.2 with both of its stores. Each case has a machine of its own.
 
 mod faults;
-mod machine;
+pub mod machine;
 mod server;
 mod swarm;
 
