@@ -293,8 +293,9 @@ fn postgres(nodes: &Nodes) {
     manager.ok("service update -d --force db");
     let (_, id) = check_and_write("a start-first update");
     nodes.docker(home).ok(&format!("stop {id}"));
-    assert!(nodes.docker(home).fails(&format!("start {id}")).err.contains("service db manages it"));
-    check_and_write("docker stop and start");
+    check_and_write("docker stop");
+    let refusal = nodes.docker(home).fails(&format!("start {id}")).err;
+    assert!(refusal.contains("its task of service db has ended"), "{refusal}");
     manager.ok("service rm db");
     start();
     check_and_write("removing and creating the service");
@@ -326,9 +327,9 @@ fn prune(fixture: &Fixture) {
     }
     fixture.exec("db", &["touch", "/data/row", "/anonymous/row"]);
     fixture.done(&["stop"]);
-    wait::until("the containers are gone", WAIT_TIMEOUT, || {
-        wait::that(docker.ok("ps -aq").is_empty(), "they are not")
-    });
+    // The stopped containers would protect the volumes and the images by themselves.
+    docker.ok("container prune -f");
+    assert_eq!(docker.ok("ps -aq"), "");
     assert!(docker.fails("rmi app-db").err.contains("needed by service app_db"));
     assert!(docker.fails("volume rm app_data").err.contains("in use by service app_db"));
     docker.ok("system prune -af --volumes");

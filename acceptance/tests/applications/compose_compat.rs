@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 pub const CASES: &[Case<Fixture>] = &[
-    case("a job runs once for each version", jobs),
+    case("a one-off service runs once at each up", jobs),
     full("a health check may call its own service and others that wait for it", mutual_checks),
     full("a failed job holds up only those that wait for it, and is tried again", failed_job),
     full("services and containers of this machine share a network", own_network),
@@ -23,7 +23,7 @@ pub const CASES: &[Case<Fixture>] = &[
 
 /// Cases that are also run on three nodes.
 pub const SHARED_CASES: &[Case<Fixture>] = &[
-    full("a container that is sick or was stopped by hand is replaced", replaced),
+    full("with Swarm's lifecycle, an unhealthy or stopped container is replaced", replaced),
     full("a program listens at the name of its service", own_name),
     full("a container has the MAC and link-local addresses that it asks for", link_addresses),
     full("ports and filters mean what they mean on one host", one_host),
@@ -44,10 +44,11 @@ fn history(bench: &Fixture) -> String {
 
 fn replaced(bench: &Fixture) {
     let check = ", healthcheck: {test: 'test ! -e /sick', interval: 200ms, retries: 2}";
+    let lifecycle = ", x-gantry: {lifecycle: swarm}";
     // It ends with 0 when it is told to stop, which is no success.
     let program = "trap \"exit 0\" TERM; while :; do sleep 0.1; done";
     bench.up(&format!(
-        "services: {{a: {{image: sample:1, command: [sh, -c, '{program}'], stop_signal: SIGTERM{check}}}}}"
+        "services: {{a: {{image: sample:1, command: [sh, -c, '{program}'], stop_signal: SIGTERM{check}{lifecycle}}}}}"
     ));
     bench.exec("a", &["touch", "/sick"]);
     wait::until("the sick container is replaced", WAIT_TIMEOUT, || {
@@ -65,7 +66,7 @@ fn replaced(bench: &Fixture) {
 }
 
 fn jobs(bench: &Fixture) {
-    for version in ["one", "two", "three"] {
+    for version in ["one", "two", "two", "three"] {
         bench.up(&format!(
             "services:
   migrate: {{image: sample:1, command: [sh, -c, 'echo {version} >> /data/log'], volumes: ['data:/data']}}
@@ -77,7 +78,7 @@ volumes: {{data: {{}}}}
 "
         ));
     }
-    assert_eq!(bench.exec("web", &["cat", "/data/log"]), "one\ntwo\nthree");
+    assert_eq!(bench.exec("web", &["cat", "/data/log"]), "one\ntwo\ntwo\nthree");
     wait::until("the migration is listed as done", WAIT_TIMEOUT, || {
         let listed = bench.compose(&["ls", "--format", "{{.Containers}}"]).out;
         wait::that(listed.trim() == "1/1 (1 done)", listed)

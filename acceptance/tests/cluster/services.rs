@@ -255,9 +255,9 @@ fn an_image_that_is_not_there_is_tried_at_the_restart_delay(nodes: &Nodes) {
         wait::that(table.lines().filter(|line| line.contains("Rejected")).count() >= 4, table)
     });
     // There may be no pause between the first two: the second task is prepared during the delay after the
-    // first.
+    // first. The third follows after 2 s, and the fourth after twice that.
     let took = began.elapsed();
-    assert!(took >= Duration::from_secs(3), "four tasks in {took:?}");
+    assert!(took >= Duration::from_secs(5), "four tasks in {took:?}");
 }
 
 fn restart_policy_makes_new_tasks(nodes: &Nodes) {

@@ -12,6 +12,8 @@ services:
     stop_grace_period: 1s
     ulimits: {nofile: {soft: 4096, hard: 8192}}
     depends_on: [queue]
+    # It exits if the queue does not listen yet.
+    restart: on-failure
     deploy: {replicas: 2}
     logging: *logging
   server:
