@@ -51,6 +51,7 @@ pub mod template;
 pub mod time;
 pub mod url;
 pub mod volume;
+pub mod volume_move;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -239,6 +239,9 @@ pub struct EngineDescription {
         skip_serializing_if = "Vec::is_empty"
     )]
     pub addresses: Vec<String>,
+    /// Where it accepts streams from other nodes: `IP:PORT`.
+    #[serde(rename = "GantryStreamAddr", skip_serializing_if = "String::is_empty")]
+    pub stream_addr: String,
 }
 
 /// A plug-in of a node's engine.

@@ -5,6 +5,7 @@ mod http_ingress;
 mod mesh;
 mod network;
 mod rbac;
+mod volume_moves;
 
 pub use crate::status::serves;
 pub use mesh::MESH_VNI;
@@ -21,10 +22,12 @@ use gantry_model::secret::{Config, Secret};
 use gantry_model::service::Version;
 use gantry_model::shared::Shared;
 use gantry_model::task::{Task, TaskState};
+use gantry_model::volume_move::MoveAssignment;
 use network::data_address;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use volume_moves::VolumeMoves;
 
 /// Everything that one node needs to know.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -48,6 +51,9 @@ pub struct Assignment {
     /// Who may do what.
     #[serde(skip_serializing_if = "RbacRecords::is_empty")]
     pub rights: RbacRecords,
+    /// The moves of volumes from and to the node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volume_moves: Vec<MoveAssignment>,
 }
 
 impl Assignment {
@@ -79,6 +85,7 @@ pub struct Assigner {
     http_ingress: http_ingress::HttpIngressServices,
     http_ingress_revision: u64,
     rbac: RbacRecords,
+    volume_moves: VolumeMoves,
     /// The networks of each node's tasks, with the index at which these tasks last changed.
     joined: HashMap<NodeId, (u64, BTreeSet<NetworkId>)>,
     revisions: u64,
@@ -100,6 +107,7 @@ pub struct Revision {
     ingress: u64,
     http_ingress: u64,
     rbac: u64,
+    volume_moves: u64,
     networks: Vec<u64>,
 }
 
@@ -120,6 +128,7 @@ impl Assigner {
             http_ingress: http_ingress::whole(&state),
             http_ingress_revision: 0,
             rbac: RbacRecords::from_state(&state),
+            volume_moves: VolumeMoves::from_state(&state),
             state,
             networks: HashMap::new(),
             ingress,
@@ -154,6 +163,7 @@ impl Assigner {
             self.http_ingress_revision = self.revisions;
         }
         let has_new_rights = self.rbac.follow(&self.state, state);
+        nodes.append(&mut self.volume_moves.follow(state));
         let networks = self.follow_networks(state);
         let old = std::mem::replace(&mut self.state, Arc::clone(state));
         state.nodes.differences(&old.nodes, &mut |_, before, now| {
@@ -216,6 +226,7 @@ impl Assigner {
             ingress: self.ingress_revision,
             http_ingress: self.http_ingress_revision,
             rbac: self.rbac.index,
+            volume_moves: self.volume_moves.revision(node),
             networks: joined.iter().map(|id| self.shared(id).revision).collect(),
         }
     }
@@ -253,6 +264,7 @@ impl Assigner {
                 .collect(),
             front: self.http_ingress.values().cloned().collect(),
             rights: self.rbac.clone(),
+            volume_moves: self.volume_moves.for_node(node),
             tasks,
         }
     }

@@ -18,6 +18,7 @@ use gantry_model::shared::Shared;
 use gantry_model::task::{NetworkAttachment, Task, TaskState, TaskStatus};
 use gantry_model::time::Time;
 use gantry_resources::volume::Volume;
+use gantry_resources::volume_move::VolumeMove;
 use gantry_resources::{RawResource, Resource as _};
 use jiff::Timestamp;
 use std::borrow::Cow;
@@ -176,7 +177,7 @@ impl<'p> Draft<'p> {
         self.put(Object::Service(Box::new(service)));
     }
 
-    /// Creates or changes the record of a volume.
+    /// Creates or changes the record or the move of a volume.
     pub fn put_volume(&mut self, record: RawResource) {
         self.put(record.into());
     }
@@ -225,9 +226,11 @@ impl<'p> Draft<'p> {
         changed(&self.base.services, &self.state.services, &mut changes, Object::Service);
         changed(&self.base.jobs, &self.state.jobs, &mut changes, Object::Job);
         changed(&self.base.runs, &self.state.runs, &mut changes, Object::Run);
-        for Changed { before, now } in self.state.resources.changes(&self.base.resources, Volume::KIND) {
-            let put = if before.is_some() { Change::replace } else { Change::create };
-            changes.extend(now.map(|record| put(record.raw.clone().into())));
+        for kind in [Volume::KIND, VolumeMove::KIND] {
+            for Changed { before, now } in self.state.resources.changes(&self.base.resources, kind) {
+                let put = if before.is_some() { Change::replace } else { Change::create };
+                changes.extend(now.map(|record| put(record.raw.clone().into())));
+            }
         }
         self.state.tasks.differences(&self.base.tasks, &mut |_, old, new| {
             // The handle may have been freed and given to another task.

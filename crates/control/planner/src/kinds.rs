@@ -12,12 +12,14 @@ use crate::qos_class::{self, Class};
 use crate::quota::Quota;
 use crate::resource::{StoredResource, Typed};
 use crate::state::{State, upgrade};
-use crate::{edit, usage, validate, volume};
+use crate::{edit, usage, validate, volume, volume_move};
+use gantry_model::volume_move::MovePhase;
 use gantry_resources::application::Application;
 use gantry_resources::certificate::Certificate;
 use gantry_resources::release::Release;
 use gantry_resources::silence::Silence;
 use gantry_resources::volume::Volume;
+use gantry_resources::volume_move::VolumeMove;
 use gantry_resources::{FieldError, KindSchema, Metadata, RawResource, Resource, ResourceKey};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -34,6 +36,7 @@ pub static KINDS: &[Kind] = &[
     Kind::new::<Release>(),
     Kind::new::<Silence>(),
     Kind::new::<Volume>(),
+    Kind::new::<VolumeMove>(),
 ];
 
 type Result<T, E = ValidationError> = std::result::Result<T, E>;
@@ -90,11 +93,16 @@ impl Admission for Volume {
                 node = node.as_str()
             ));
         }
+        if volume_move::active(state, name).is_some() {
+            return Err(ValidationError::Precondition(format!(
+                "bind volume {name}: it is being moved. Wait for that, or run `gantry volume move --cancel {name}`"
+            )));
+        }
         // A copy that was made before the writer stopped would lack its last writes.
         match old.filter(|old| old.node_id != *node).and_then(|old| volume::writer(state, name, &old.node_id))
         {
             Some((task, node)) => Err(ValidationError::Precondition(format!(
-                "bind volume {name}: service {} still uses it on node {}. Stop the service, and copy the volume after that",
+                "bind volume {name}: service {} still uses it on node {}. To take the data along, use `gantry volume move`. Otherwise stop the service first",
                 task.service_name, node.description.hostname
             ))),
             None => Ok(Vec::new()),
@@ -115,6 +123,20 @@ impl Admission for Silence {
             ));
         }
         Ok(Vec::new())
+    }
+}
+
+impl Admission for VolumeMove {
+    fn admit(state: &State, new: Typed<'_, Self>, _: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
+        volume_move::admit(state, new)
+    }
+
+    /// A removal cancels the move, and it is too late for that once its services start on the target.
+    fn users(state: &State, name: &str) -> Vec<String> {
+        let status = state.resources().get::<Self>(name).map(|item| item.status);
+        let status =
+            status.filter(|status| matches!(status.phase, MovePhase::Starting | MovePhase::Cleaning));
+        status.map(|status| status.services.clone()).unwrap_or_default()
     }
 }
 

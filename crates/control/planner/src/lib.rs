@@ -15,6 +15,7 @@
 //! | [`status`] | the task counts of a service in lists; whether a task serves requests |
 //! | [`volume`] | the node that has the data of a task |
 //! | [`usage`] | which images, volumes, networks, secrets and configs must not be removed |
+//! | [`volume_move`] | the phases in which volumes and their services move to another node |
 //! | [`autoscaler`] | how many tasks a service needs for what is asked of it |
 //! | [`schedule`] | times by the clock |
 //! | [`job`] | the runs of jobs |
@@ -78,6 +79,7 @@ mod unallocated;
 pub mod usage;
 pub mod validate;
 pub mod volume;
+pub mod volume_move;
 pub mod write;
 
 pub use assignment::{AffectedNodes, Assigner, Assignment, Revision, assignment};

@@ -1,6 +1,7 @@
 //! The orchestrators decide which tasks a service has. There is one module for each kind of service, and all
 //! of them work on slots.
 
+mod evict;
 mod gate;
 mod global;
 mod job;
@@ -10,6 +11,7 @@ mod restart;
 mod slot;
 mod update;
 
+pub use evict::evict;
 pub use gate::open_gates;
 pub use reap::{mark_orphans, reap_attachments, reap_removed_service};
 

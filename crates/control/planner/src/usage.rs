@@ -23,6 +23,7 @@ use gantry_resources::release::Release;
 use gantry_resources::volume::Volume;
 use jiff::Timestamp;
 use serde::{Serialize, Serializer};
+use gantry_resources::volume_move::VolumeMove;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 use std::sync::Arc;
@@ -308,6 +309,11 @@ pub fn volumes(state: &State, node: &NodeId, names: &BTreeSet<String>, scope: Sc
             if !found.contains_key(name) && records.as_ref().is_none_or(is_current) {
                 found.insert(name.clone(), referrer.user(state));
             }
+        }
+    }
+    for item in state.resources().all::<VolumeMove>() {
+        for name in item.status.volumes_on(node).filter(|name| names.contains(*name)) {
+            found.insert(name.clone(), format!("the move of volume {}", item.metadata.name));
         }
     }
     found

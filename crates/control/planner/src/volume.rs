@@ -21,6 +21,7 @@ use gantry_model::service::{PortConfig, PublishMode, Service, ServiceMode, Servi
 use gantry_model::task::{Task, TaskState, TaskVolume};
 use gantry_model::task_volume::{LocalVolume, inventory_key};
 use gantry_resources::volume::Volume;
+use gantry_resources::volume_move::VolumeMove;
 use gantry_resources::{RawResource, Resource};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -70,7 +71,7 @@ pub enum Unavailable {
         hostnames: Vec<String>,
     },
     /// Two volumes of the task are on different nodes.
-    #[error("its volumes are on different nodes: {} on {}, and {} on {}. Restore a backup of one on the other node, and run `gantry volume bind VOLUME NODE`", .0[0].0, .0[0].1, .0[1].0, .0[1].1)]
+    #[error("its volumes are on different nodes: {} on {}, and {} on {}. Bring them together with `gantry volume move VOLUME NODE`", .0[0].0, .0[0].1, .0[1].0, .0[1].1)]
     Split(Box<[(String, String); 2]>),
     /// There is no record, and a node that may have the volume runs the previous release.
     #[error(
@@ -91,6 +92,9 @@ pub enum Unavailable {
     /// This release cannot parse the record.
     #[error("the record of volume {0} is invalid. Replace it with `gantry volume bind {0} NODE`")]
     Invalid(String),
+    /// A move has stopped the tasks of the volume with this record.
+    #[error("volume {0} is moving to another node. See `gantry volume ls --cluster`")]
+    Moving(String),
 }
 
 /// A volume or a host path that a task needs.
@@ -222,6 +226,11 @@ fn needs(state: &State, task: &Task) -> Vec<Need> {
     host_paths.into_iter().map(|name| (name, false)).chain(volumes).map(need).collect()
 }
 
+/// Returns the names of the records of a task's volumes. Some may not exist yet.
+pub(crate) fn record_names(state: &State, task: &Task) -> Vec<String> {
+    needs(state, task).into_iter().map(|need| need.record).collect()
+}
+
 /// Returns the node that has the volumes and host paths of a task, or `None` if it may run anywhere.
 ///
 /// # Errors
@@ -288,6 +297,10 @@ pub(crate) fn required_node(state: &State, task: &Task) -> Option<NodeId> {
 
 fn node_of<'s>(state: &'s State, task: &Task, need: &Need) -> Result<Option<&'s Arc<Node>>, Unavailable> {
     let volume = || need.record.clone();
+    let mut moves = state.resources().all::<VolumeMove>().map(|it| it.status);
+    if moves.any(|status| status.phase.holds_tasks() && status.is_moving(&need.record)) {
+        return Err(Unavailable::Moving(volume()));
+    }
     let bound = match record(state, &need.record) {
         None if stored(state, &need.record).is_some() => return Err(Unavailable::Invalid(volume())),
         Some(bound) if !is_void(state, need, bound) => bound,

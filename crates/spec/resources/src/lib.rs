@@ -13,6 +13,7 @@ pub mod release;
 mod resource;
 pub mod silence;
 pub mod volume;
+pub mod volume_move;
 
 pub use raw::{KindInfo, Metadata, RawResource, ResourceKey, WatchEvent};
 pub use resource::{FieldError, KindSchema, Resource, Settings, from_value};

@@ -29,5 +29,6 @@ mod throughput;
 mod updates;
 mod usage;
 mod validation;
+mod volume_moves;
 mod volumes;
 mod world;

@@ -1,0 +1,87 @@
+//! The parts that nodes have in moves of volumes.
+
+use crate::index::is_live;
+use crate::state::State;
+use gantry_model::id::NodeId;
+use gantry_model::service::ContainerSpec;
+use gantry_model::volume_move::{MoveAssignment, MovePhase};
+use gantry_resources::volume_move::{VolumeMove, VolumeMoveStatus};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The moves of each node that has any, with the index at which they last changed.
+#[derive(Debug, Default)]
+pub(super) struct VolumeMoves(BTreeMap<NodeId, (u64, Vec<MoveAssignment>)>);
+
+impl VolumeMoves {
+    pub fn from_state(state: &State) -> Self {
+        let mut moves = Self::default();
+        moves.follow(state);
+        moves
+    }
+
+    /// Moves on to a newer state, and returns the nodes whose moves have changed.
+    pub fn follow(&mut self, state: &State) -> BTreeSet<NodeId> {
+        let now = by_node(state);
+        let mut changed: BTreeSet<NodeId> =
+            self.0.keys().filter(|node| !now.contains_key(*node)).cloned().collect();
+        self.0.retain(|node, _| now.contains_key(node));
+        for (node, moves) in now {
+            if self.0.get(&node).is_none_or(|(_, old)| *old != moves) {
+                changed.insert(node.clone());
+                self.0.insert(node, (state.index(), moves));
+            }
+        }
+        changed
+    }
+
+    pub fn revision(&self, node: &NodeId) -> u64 {
+        self.0.get(node).map_or(0, |(index, _)| *index)
+    }
+
+    pub fn for_node(&self, node: &NodeId) -> Vec<MoveAssignment> {
+        self.0.get(node).map(|(_, moves)| moves.clone()).unwrap_or_default()
+    }
+}
+
+fn by_node(state: &State) -> BTreeMap<NodeId, Vec<MoveAssignment>> {
+    let all = state.resources().all::<VolumeMove>().map(|item| item.status);
+    let mut active: Vec<&VolumeMoveStatus> = all.filter(|status| status.phase.is_active()).collect();
+    active.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+    let mut by_node = BTreeMap::<NodeId, Vec<MoveAssignment>>::new();
+    for status in active {
+        let part = |peer: &NodeId| MoveAssignment {
+            id: status.id.clone(),
+            phase: status.phase,
+            is_source: *peer == status.target,
+            peer: peer.clone(),
+            peer_addr: state
+                .node(peer)
+                .map(|node| node.description.engine.stream_addr.clone())
+                .unwrap_or_default(),
+            volumes: status.volumes.clone(),
+            images: Vec::new(),
+        };
+        by_node.entry(status.source.clone()).or_default().push(part(&status.target));
+        if status.phase <= MovePhase::Publishing {
+            let target = MoveAssignment { images: images(state, status), ..part(&status.source) };
+            by_node.entry(status.target.clone()).or_default().push(target);
+        }
+    }
+    by_node
+}
+
+/// Returns the images of the services that will start on the target.
+fn images(state: &State, status: &VolumeMoveStatus) -> Vec<ContainerSpec> {
+    let services = status.services.iter().filter_map(|name| state.service_named(name));
+    let running = services.filter(|service| {
+        status.phase == MovePhase::Copying && state.tasks_of_service(&service.id).any(|task| is_live(task))
+    });
+    let image = |container: &ContainerSpec| ContainerSpec {
+        image: container.image.clone(),
+        image_id: container.image_id.clone(),
+        pull_policy: container.pull_policy,
+        pull_auth: container.pull_auth.clone(),
+        ..ContainerSpec::default()
+    };
+    running.filter_map(|service| service.spec.task_template.container_spec.as_ref()).map(image).collect()
+}

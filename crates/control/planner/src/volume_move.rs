@@ -1,0 +1,433 @@
+//! Moves volumes, and the services that use them, to another node (docs/volumes.md).
+//!
+//! A move is a [`VolumeMove`] resource, so it outlives its client, the leader and the daemons of both nodes. It
+//! advances in [`report`], when the target has done its part, and in each plan.
+//!
+//! ```text
+//! phase        records  tasks    source   target               ends when
+//! Copying      source   run      sends    copies to staging    the target reports Copied
+//! Stopping     source   stop     sends    waits                the tasks have ended
+//! Syncing      source   held     fenced   copies the rest      the target reports Synced: the commit
+//! Publishing   target   held     fenced   staging ► volume     the target's inventory has the new ids
+//! Starting     target   start    fenced                        the tasks run
+//! Cleaning     target   run      removes                       the source's inventory lacks the old ids
+//! Succeeded
+//! ```
+//!
+//! The [`Volume`] records alone say which copy is authoritative. They change in the same batch as the phase, and that
+//! batch fails if another has changed the move first. Every phase before `Cleaning` can end in `Failed`:
+//!
+//! - Before the commit, the records are unchanged. The tasks start again on the source.
+//! - In `Publishing`, no task has used the target's copy, so the records return to the source. That happens only if
+//!   the source is up and has its copy, because the target then deletes its staging directory.
+//! - In `Starting`, a task may have written to the target's copy. The records stay, and the source keeps its copy.
+//!
+//! A *fenced* volume cannot be mounted. A node lifts the fence, and deletes a staging directory, when a current
+//! assignment no longer has the move. Only `Cleaning` deletes a volume.
+
+mod group;
+
+use crate::change::Change;
+use crate::draft::Draft;
+use crate::eligibility::is_open;
+use crate::error::ValidationError;
+use crate::index::{holds_resources, wanted};
+use crate::object::ObjectRef;
+use crate::orchestrator::evict;
+use crate::resource::Typed;
+use crate::state::State;
+use crate::status::{answers, latest_tasks};
+use crate::volume::reported;
+use gantry_model::duration;
+use gantry_model::id::NodeId;
+use gantry_model::node::{Node, NodeState};
+use gantry_model::task::{Task, TaskState};
+use gantry_model::task_volume::{LocalVolume, inventory_key};
+use gantry_model::volume_move::{MoveEvent, MovePhase, MoveReport, MovedVolume};
+use gantry_resources::volume::Volume;
+use gantry_resources::volume_move::{VolumeMove, VolumeMoveStatus};
+use gantry_resources::{RawResource, Resource as _};
+use group::{Group, follows, is_job, mounts};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Keeps a cancelled move in the store until the leader has undone it.
+const FINALIZER: &str = "gantry.volume-move";
+/// How long the copy may make no progress while the services run. It includes the pulls of their images.
+const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// The same for each phase in which the services do not run.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// How long the source may take to remove its copies.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2 * 60);
+/// How long a move is kept after its end.
+const RETENTION: Duration = Duration::from_secs(60 * 60);
+/// How many characters of a node's error are stored.
+const MAX_REASON_LEN: usize = 500;
+
+type Move<'s> = Typed<'s, VolumeMove>;
+type Result<T, E = ValidationError> = std::result::Result<T, E>;
+
+fn refuse<T>(reason: impl Into<String>) -> Result<T> {
+    Err(ValidationError::Precondition(reason.into()))
+}
+
+fn hostname<'s>(state: &'s State, id: &'s NodeId) -> &'s str {
+    state.node(id).map_or(id.as_str(), |node| &node.description.hostname)
+}
+
+/// Returns the move that is under way for a volume's record.
+pub fn active<'s>(state: &'s State, record: &str) -> Option<Typed<'s, VolumeMove>> {
+    state.resources().all::<VolumeMove>().find(|item| item.status.is_moving(record))
+}
+
+/// Returns the change that starts a move which a client has written. Asking for a move that is under way is no error.
+pub(crate) fn admit(state: &State, item: Move<'_>) -> Result<Vec<Change>> {
+    let is_same_target = item.spec.node_id.is_empty() || item.spec.node_id == item.status.target;
+    if item.status.phase.is_active() && is_same_target && item.metadata.deleted_at.is_none() {
+        return Ok(Vec::new());
+    }
+    let status =
+        begin(state, item).or_else(|error| refuse(format!("move volume {}: {error}", item.metadata.name)))?;
+    let mut resource = item.raw.with_status(&status);
+    (resource.metadata.finalizers, resource.metadata.deleted_at) = (vec![FINALIZER.to_owned()], None);
+    Ok(vec![Change::force(resource.into())])
+}
+
+fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
+    if state.feature_version() == 0 {
+        return refuse("the cluster's upgrade is not finished. Run `gantry swarm finalize-upgrade` first");
+    }
+    let name = &item.metadata.name;
+    let Some(record) = state.resources().get::<Volume>(name) else {
+        return refuse("no service has used a volume of this name. See `gantry volume ls --cluster`");
+    };
+    let is_ready = |node: &&Arc<Node>| node.status.state == NodeState::Ready;
+    let Some(source) = state.node(&record.spec.node_id).filter(is_ready) else {
+        return refuse(format!(
+            "its node, {}, is down. Bring that back, or restore a backup and run `gantry volume bind {name} NODE`",
+            hostname(state, &record.spec.node_id)
+        ));
+    };
+    let group = Group::collect(state, source, std::slice::from_ref(name));
+    if let Some(other) = group.records.iter().find_map(|record| active(state, record)) {
+        return refuse(format!(
+            "it is already moving to node {}. Wait for that, or run `gantry volume move --cancel {}`",
+            hostname(state, &other.status.target),
+            other.metadata.name
+        ));
+    }
+    let id = format!("{}-{}", item.metadata.id, state.index());
+    let names: BTreeSet<&str> = group.records.iter().map(|record| Volume::name_of(record)).collect();
+    let volumes = names.into_iter().map(|name| moved_volume(state, source, name, &id));
+    let volumes = volumes.collect::<Result<Vec<_>>>()?;
+    let check = |target: &Node| {
+        check_vacant(state, target, &volumes)?;
+        group.check_target(state, &group.records, target)
+    };
+    let target = if item.spec.node_id.is_empty() {
+        choose_target(state, source, check)?
+    } else {
+        let Some(target) = state.node(&item.spec.node_id) else {
+            return refuse(format!("there is no node with the id {}", item.spec.node_id));
+        };
+        if target.id == source.id {
+            return refuse(format!("it is already on node {}", source.description.hostname));
+        }
+        check(target)?;
+        target.id.clone()
+    };
+    Ok(VolumeMoveStatus {
+        id,
+        phase: MovePhase::Copying,
+        source: source.id.clone(),
+        target,
+        records: group.records,
+        volumes,
+        services: group.services,
+        ..VolumeMoveStatus::default()
+    })
+}
+
+/// Checks that a volume can leave its node, and gives it its new id.
+fn moved_volume(state: &State, source: &Node, name: &str, move_id: &str) -> Result<MovedVolume> {
+    let host = &source.description.hostname;
+    let expects_other = |id: &str| {
+        crate::volume::records(state, name)
+            .any(|it| it.spec.node_id == source.id && !it.spec.id.is_empty() && it.spec.id != id)
+    };
+    let source_id = match reported(source, name) {
+        Some(LocalVolume::Data(id)) if !expects_other(id) => id.clone(),
+        _ => {
+            return refuse(format!(
+                "node {host} does not have the data of volume {name}. If its service is starting, try again. To go on without data, run `gantry volume bind {name} NODE`"
+            ));
+        }
+    };
+    let is_global_user = |task: &&Arc<Task>| {
+        task.slot == 0 && wanted(task) && task.spec.mounts().iter().any(|mount| mount.source == name)
+    };
+    if let Some(task) = state.tasks_of_node(&source.id).find(is_global_user) {
+        return refuse(format!(
+            "global service {} uses volume {name} on node {host}. Remove that mount first",
+            task.service_name
+        ));
+    }
+    Ok(MovedVolume {
+        name: name.to_owned(),
+        source_id,
+        target_id: inventory_key(&format!("{move_id}/{name}")),
+    })
+}
+
+/// Checks that a node has nothing under the volumes' names, except empty volumes, which the move replaces.
+fn check_vacant(state: &State, target: &Node, volumes: &[MovedVolume]) -> Result<()> {
+    let host = &target.description.hostname;
+    for MovedVolume { name, .. } in volumes {
+        let is_claimed = crate::volume::records(state, name).any(|it| it.spec.node_id == target.id)
+            || state
+                .resources()
+                .all::<VolumeMove>()
+                .any(|other| other.status.volumes_on(&target.id).any(|other| other == name));
+        if is_claimed {
+            return refuse(format!(
+                "another replica has its own volume {name} on node {host}. Choose another node"
+            ));
+        }
+        if reported(target, name).is_some_and(|found| *found != LocalVolume::Empty) {
+            return refuse(format!(
+                "node {host} already has a volume {name}. If you do not need that one, run `gantry --node {host} volume rm --force {name}`"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the node with the fewest tasks that passes `check`.
+fn choose_target(state: &State, source: &Node, check: impl Fn(&Node) -> Result<()>) -> Result<NodeId> {
+    let mut nodes = state.nodes().sorted();
+    nodes.retain(|node| node.id != source.id && is_open(node));
+    nodes.sort_by_key(|node| (node.is_reserve(), state.load_of(&node.id).map_or(0, |load| load.active)));
+    let mut first_refusal = None;
+    for node in nodes {
+        match check(node) {
+            Ok(()) => return Ok(node.id.clone()),
+            Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),
+        }
+    }
+    refuse(first_refusal.map_or_else(
+        || "no other node is active".to_owned(),
+        |refusal| format!("no other node can take it. For example, {refusal}"),
+    ))
+}
+
+/// Returns the changes that follow from a node's report. There are none unless the node is the target of that very
+/// move, and the move is in the phase that the report belongs to.
+pub fn report(state: &State, node: &NodeId, report: &MoveReport) -> Vec<Change> {
+    let is_meant = |item: &Move<'_>| {
+        item.status.id == report.id && item.status.target == *node && item.metadata.deleted_at.is_none()
+    };
+    let Some(item) = state.resources().all::<VolumeMove>().find(is_meant) else { return Vec::new() };
+    let advance = |phase: MovePhase| match check_again(state, item) {
+        Ok(()) => Some((phase, String::new())),
+        Err(refusal) => abort(state, item.status, &refusal.to_string()),
+    };
+    let next = match (&report.event, item.status.phase) {
+        (MoveEvent::Progress { copied, total }, MovePhase::Copying | MovePhase::Syncing) => {
+            let status =
+                VolumeMoveStatus { copied_bytes: *copied, total_bytes: *total, ..item.status.clone() };
+            return vec![Change::replace(item.raw.with_status(&status).into())];
+        }
+        (MoveEvent::Copied, MovePhase::Copying) => advance(MovePhase::Stopping),
+        (MoveEvent::Synced, MovePhase::Syncing) => advance(MovePhase::Publishing),
+        (MoveEvent::Failed(reason), phase) if phase < MovePhase::Starting => {
+            let reason: String = reason.chars().filter(|c| !c.is_control()).take(MAX_REASON_LEN).collect();
+            abort(state, item.status, &format!("on node {}: {reason}", hostname(state, node)))
+        }
+        _ => None,
+    };
+    let written = next.map(|next| transition(state, item, next)).unwrap_or_default();
+    written.into_iter().map(|resource| Change::replace(resource.into())).collect()
+}
+
+/// Checks that the target can still run the services, which may have changed like the node.
+fn check_again(state: &State, item: Move<'_>) -> Result<()> {
+    let status = item.status;
+    let (Some(source), Some(target)) = (state.node(&status.source), state.node(&status.target)) else {
+        return refuse("one of the two nodes has left the cluster");
+    };
+    if status.phase == MovePhase::Syncing
+        && let Some(task) = users(state, status).first()
+    {
+        return refuse(format!("service {} has started again", task.service_name));
+    }
+    // The move itself must not count as a reason why a task cannot run.
+    let mut without = state.clone();
+    without.delete(state.index(), &ObjectRef::Resource(item.raw.key()));
+    Group::collect(&without, source, &status.records).check_target(&without, &status.records, target)
+}
+
+/// Returns the tasks on the source that use the volumes and have not ended.
+fn users(state: &State, status: &VolumeMoveStatus) -> Vec<Arc<Task>> {
+    // A task whose service was removed has no records any more.
+    let has_claim =
+        |task: &Task| task.volumes.iter().any(|own| status.volumes.iter().any(|it| it.name == own.name));
+    let is_user = |task: &&Arc<Task>| {
+        holds_resources(task)
+            && (has_claim(task) || mounts(state, task, &status.records) || follows(task, &status.services))
+    };
+    state.tasks_of_node(&status.source).filter(is_user).cloned().collect()
+}
+
+/// Advances all moves. This is part of the plan that places tasks, and precedes the placement. So no plan that has
+/// missed the phase `Stopping` can be applied after the one that ends it.
+pub(crate) fn reconcile(draft: &mut Draft<'_>) {
+    let resources = draft.state.resources().clone();
+    for item in resources.all::<VolumeMove>() {
+        if item.status.phase.is_active() {
+            let Some(next) = next_phase(draft, item) else { continue };
+            for resource in transition(&draft.state, item, next) {
+                draft.put_volume(resource);
+            }
+        } else if item.metadata.deleted_at.is_none() && draft.passed(item.metadata.updated_at, RETENTION) {
+            let mut expired = item.raw.clone();
+            expired.metadata.deleted_at = Some(draft.now);
+            draft.put_volume(expired);
+        }
+    }
+}
+
+/// A phase, and the message that goes with it.
+type Next = (MovePhase, String);
+
+fn next_phase(draft: &mut Draft<'_>, item: Move<'_>) -> Option<Next> {
+    let status = item.status;
+    let timeout = match status.phase {
+        MovePhase::Copying => COPY_TIMEOUT,
+        MovePhase::Cleaning => CLEANUP_TIMEOUT,
+        _ => OUTAGE_TIMEOUT,
+    };
+    // Each phase and each report of progress writes the resource.
+    let is_late = draft.passed(item.metadata.updated_at, timeout);
+    let state = &draft.state;
+    match status.phase {
+        MovePhase::Publishing if is_published(state, status) => {
+            return Some((MovePhase::Starting, String::new()));
+        }
+        MovePhase::Starting => return after_start(state, status, is_late),
+        MovePhase::Cleaning => return after_cleanup(state, status, is_late),
+        _ => {}
+    }
+    let lost = [&status.target, &status.source].into_iter().find(|node| !answers(state, node));
+    let reason = match lost {
+        _ if item.metadata.deleted_at.is_some() => "it was cancelled".to_owned(),
+        Some(node) => format!("node {} is down", hostname(state, node)),
+        None if is_late => {
+            format!("it made no progress for {} in the phase {}", duration::format(timeout), status.phase)
+        }
+        None if status.phase == MovePhase::Stopping => return stop_users(draft, status),
+        None => return None,
+    };
+    abort(state, status, &reason)
+}
+
+fn stop_users(draft: &mut Draft<'_>, status: &VolumeMoveStatus) -> Option<Next> {
+    let users = users(&draft.state, status);
+    // A job's work cannot be resumed, and it may need the services until it ends.
+    if !users.iter().any(|task| is_job(task) && wanted(task)) {
+        for task in users.iter().filter(|task| wanted(task)) {
+            evict(draft, task);
+        }
+    }
+    users.is_empty().then(|| (MovePhase::Syncing, String::new()))
+}
+
+fn has_copy(state: &State, node: &NodeId, name: &str, id: &str) -> bool {
+    let found = state.node(node).and_then(|node| reported(node, name));
+    matches!(found, Some(LocalVolume::Data(own)) if own == id)
+}
+
+fn is_published(state: &State, status: &VolumeMoveStatus) -> bool {
+    answers(state, &status.target)
+        && status.volumes.iter().all(|it| has_copy(state, &status.target, &it.name, &it.target_id))
+}
+
+/// Gives up a move whose tasks have not started on the target. Returns `None` if the target's copy may be the only one.
+fn abort(state: &State, status: &VolumeMoveStatus, reason: &str) -> Option<Next> {
+    let is_intact = answers(state, &status.source)
+        && status.volumes.iter().all(|it| has_copy(state, &status.source, &it.name, &it.source_id));
+    let can_return =
+        status.phase < MovePhase::Publishing || is_intact || state.node(&status.target).is_none();
+    let (reason, source) = (reason.trim_end_matches('.'), hostname(state, &status.source));
+    can_return.then(|| (MovePhase::Failed, format!("{reason}. The data stays on node {source}")))
+}
+
+fn after_start(state: &State, status: &VolumeMoveStatus, is_late: bool) -> Option<Next> {
+    let is_waiting = |task: &&Task| {
+        // A task that ended elsewhere and has no successor did not run before the move either.
+        let is_over = task.status.state.is_terminal() && task.node_id != status.target;
+        !matches!(task.status.state, TaskState::Running | TaskState::Complete)
+            && !is_over
+            && task.work.is_none()
+            && (mounts(state, task, &status.records) || follows(task, &status.services))
+    };
+    let services = status.services.iter().filter_map(|name| state.service_named(name));
+    let target = hostname(state, &status.target);
+    let reason = match services.flat_map(|service| latest_tasks(state, service)).find(is_waiting) {
+        None if is_published(state, status) => return Some((MovePhase::Cleaning, String::new())),
+        _ if !is_late => return None,
+        None => format!("node {target} is down"),
+        Some(task) => {
+            format!("service {0} does not start; see `gantry service ps --no-trunc {0}`", task.service_name)
+        }
+    };
+    let source = hostname(state, &status.source);
+    Some((
+        MovePhase::Failed,
+        format!("{reason}. The data is now on node {target}, and node {source} keeps its old copy"),
+    ))
+}
+
+fn after_cleanup(state: &State, status: &VolumeMoveStatus, is_late: bool) -> Option<Next> {
+    let left = status.volumes.iter().filter(|it| has_copy(state, &status.source, &it.name, &it.source_id));
+    let left: Vec<&str> = left.map(|volume| volume.name.as_str()).collect();
+    if left.is_empty() {
+        return Some((MovePhase::Succeeded, String::new()));
+    }
+    let (source, left) = (hostname(state, &status.source), left.join(" "));
+    let message = format!(
+        "node {source} has not removed its old copy. Run `gantry --node {source} volume rm --force {left}`"
+    );
+    is_late.then_some((MovePhase::Succeeded, message))
+}
+
+/// Returns the resources that one batch must write for a move to enter a phase.
+fn transition(state: &State, item: Move<'_>, (phase, message): Next) -> Vec<RawResource> {
+    let old = item.status;
+    let status = VolumeMoveStatus { phase, message, copied_bytes: 0, total_bytes: 0, ..old.clone() };
+    let mut resource = item.raw.with_status(&status);
+    if !phase.is_active() {
+        resource.metadata.finalizers.clear();
+    }
+    let record = |name: &String| {
+        let volume = old.volumes.iter().find(|volume| volume.name == Volume::name_of(name))?;
+        match (old.phase, phase) {
+            (MovePhase::Syncing, MovePhase::Publishing) => {
+                rebound(state, name, &old.target, &volume.target_id)
+            }
+            (MovePhase::Publishing, MovePhase::Failed) => {
+                rebound(state, name, &old.source, &volume.source_id)
+            }
+            _ => None,
+        }
+    };
+    old.records.iter().filter_map(record).chain([resource]).collect()
+}
+
+/// Returns a volume's record with another node and id.
+fn rebound(state: &State, name: &str, node: &NodeId, id: &str) -> Option<RawResource> {
+    let record = state.resources().get::<Volume>(name)?;
+    let mut volume = record.spec.clone();
+    (volume.node_id, volume.id, volume.provisional) = (node.clone(), id.to_owned(), false);
+    Some(RawResource { metadata: record.metadata.clone(), ..RawResource::new(Volume::KIND, name, &volume) })
+}

@@ -1,0 +1,165 @@
+//! Finds the volumes and services that must move together, and checks that a node can take them.
+
+use super::{Result, rebound, refuse};
+use crate::draft::{host_ports, template_of};
+use crate::eligibility::is_open;
+use crate::index::is_live;
+use crate::object::{Object, ObjectRef};
+use crate::scheduler::why_not;
+use crate::state::State;
+use crate::volume::{has_bound_volumes, locate, record_names};
+use gantry_model::node::Node;
+use gantry_model::service::{HostOptions, Service, TaskSpec};
+use gantry_model::shared::Shared;
+use gantry_model::task::{Task, TaskState};
+use gantry_model::task_volume::Replica;
+use gantry_resources::volume::Volume;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Volumes of one node that the same tasks mount, directly or through others.
+pub(super) struct Group {
+    /// The names of their records, sorted.
+    pub records: Vec<String>,
+    /// The names of the services and jobs of those tasks, sorted.
+    pub services: Vec<String>,
+    /// The live tasks, and probes without an id for those that the services would create.
+    tasks: Vec<Task>,
+}
+
+/// Whether a task mounts a volume with one of these records.
+pub(super) fn mounts(state: &State, task: &Task, records: &[String]) -> bool {
+    record_names(state, task).iter().any(|record| records.contains(record))
+}
+
+/// Whether a task uses the volumes or a namespace of one of these services.
+pub(super) fn follows(task: &Task, services: &[String]) -> bool {
+    companions(&task.spec).any(|companion| services.iter().any(|service| service == companion))
+}
+
+/// Whether a task runs to its end.
+pub(super) fn is_job(task: &Task) -> bool {
+    task.work.is_some() || task.job_iteration.is_some()
+}
+
+fn companions(template: &TaskSpec) -> impl Iterator<Item = &str> {
+    let options = template.container_spec.iter().filter_map(|container| container.host.as_deref());
+    options.flat_map(HostOptions::companions)
+}
+
+/// Returns the tasks that a service would create for the slots that may have one of these records. So the volumes of a
+/// service that is stopped or scaled down stay together too.
+fn probes(service: &Service, records: &BTreeSet<String>) -> Vec<Task> {
+    let spec = &service.spec;
+    let replica =
+        Replica { service_id: &service.id, service_name: &spec.name, labels: &spec.labels, slot: 1 };
+    let named = spec.task_template.mounts().iter().filter_map(|mount| replica.pattern(mount, "", ""));
+    let anonymous = service.anonymous_volumes.iter().map(|path| replica.anonymous_volumes().pattern(path));
+    let in_names = named.chain(anonymous).flat_map(|pattern| pattern.matches(records)).map(|(_, slot)| slot);
+    let in_suffixes =
+        records.iter().filter_map(|record| record.split_once('@')?.1.rsplit('.').next()?.parse::<u64>().ok());
+    let slots: BTreeSet<u64> = in_names.chain(in_suffixes).chain([1]).filter(|slot| *slot > 0).collect();
+    let template = Shared::from(template_of(service).into_owned());
+    let probe = |slot: u64| Task {
+        service_id: service.id.clone(),
+        service_name: spec.name.clone(),
+        service_labels: spec.labels.clone(),
+        spec: template.clone(),
+        host_ports: host_ports(service),
+        slot,
+        ..Task::default()
+    };
+    slots.into_iter().map(probe).collect()
+}
+
+impl Group {
+    /// Returns the group that some of a node's records belong to.
+    pub fn collect(state: &State, source: &Node, seed: &[String]) -> Self {
+        let here = state.resources().all::<Volume>().filter(|record| record.spec.node_id == source.id);
+        let here: BTreeSet<String> = here.map(|record| record.metadata.name.clone()).collect();
+        let mut rest: Vec<(Task, Vec<String>)> = Vec::new();
+        for service in state.services().iter().filter(|service| !service.spec.mode.is_by_node()) {
+            if has_bound_volumes(service) || companions(&service.spec.task_template).next().is_some() {
+                let live = state.tasks_of_service(&service.id).filter(|task| is_live(task));
+                for task in live.map(|task| Task::clone(task)).chain(probes(service, &here)) {
+                    let records = record_names(state, &task);
+                    rest.push((task, records));
+                }
+            }
+        }
+        let mut group = Self { records: Vec::new(), services: Vec::new(), tasks: Vec::new() };
+        // Records with the same volume name on one node are one directory.
+        let mut names: BTreeSet<String> =
+            seed.iter().map(|record| Volume::name_of(record).to_owned()).collect();
+        loop {
+            group.records =
+                here.iter().filter(|record| names.contains(Volume::name_of(record))).cloned().collect();
+            let (joining, others): (Vec<_>, Vec<_>) = rest.into_iter().partition(|(task, records)| {
+                records.iter().any(|record| group.records.contains(record))
+                    || task.node_id == source.id && follows(task, &group.services)
+            });
+            if joining.is_empty() {
+                return group;
+            }
+            for (task, records) in joining {
+                let own = records.iter().filter(|record| here.contains(*record));
+                names.extend(own.map(|record| Volume::name_of(record).to_owned()));
+                group.services.push(task.service_name.clone());
+                group.tasks.push(task);
+            }
+            group.services.sort_unstable();
+            group.services.dedup();
+            rest = others;
+        }
+    }
+
+    /// Checks that the scheduler would place all tasks on a node if these records were bound to it.
+    pub fn check_target(&self, state: &State, records: &[String], target: &Node) -> Result<()> {
+        let (host, index) = (&target.description.hostname, state.index());
+        if !is_open(target) {
+            return refuse(format!("node {host} is down, paused or drained. Choose an active node"));
+        }
+        let cannot_run = |task: &Task, reason: String| -> Result<()> {
+            refuse(format!("service {} could not run on node {host}: {reason}", task.service_name))
+        };
+        let mut after = state.clone();
+        for record in records.iter().filter_map(|name| rebound(state, name, &target.id, "")) {
+            after.insert(index, record.into());
+        }
+        // If a task's volumes are on several nodes, it takes more than one move to bring them together.
+        for task in self.tasks.iter().filter(|task| locate(state, task).is_ok()) {
+            match locate(&after, task) {
+                Err(reason) => return cannot_run(task, reason.to_string()),
+                Ok(Some(data)) if data.node.id != target.id => {
+                    return cannot_run(
+                        task,
+                        format!("{} is on node {}", data.volume, data.node.description.hostname),
+                    );
+                }
+                Ok(_) => {}
+            }
+        }
+        // A companion that does not run would fail the filter on any node.
+        let is_probe = |task: &&Task| task.id.is_empty() && companions(&task.spec).next().is_none();
+        for probe in self.tasks.iter().filter(is_probe) {
+            if let Some(reason) = why_not(&after, probe, target) {
+                return cannot_run(probe, reason);
+            }
+        }
+        let live = self.tasks.iter().filter(|task| !task.id.is_empty() && !is_job(task));
+        let by_slot: BTreeMap<_, &Task> = live.map(|task| ((&task.service_id, task.slot), task)).collect();
+        let mut waiting: Vec<&Task> = by_slot.into_values().collect();
+        // Each task takes resources from the next, and may be the companion that it needs.
+        while let Some(first) = waiting.first().copied() {
+            let Some(position) = waiting.iter().position(|task| why_not(&after, task, target).is_none())
+            else {
+                return cannot_run(first, why_not(&after, first, target).unwrap_or_default());
+            };
+            let mut task = waiting.swap_remove(position).clone();
+            after.delete(index, &ObjectRef::Task(task.id.clone()));
+            task.node_id.clone_from(&target.id);
+            (task.status.state, task.desired_state) = (TaskState::Running, TaskState::Running);
+            after.insert(index, Object::Task(Box::new(task)));
+        }
+        Ok(())
+    }
+}
