@@ -21,7 +21,9 @@ use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
 use attributes::proc_path;
-pub use attributes::{FileTime, Owner, get_xattr, list_xattrs, set_mode, set_owner, set_times, set_xattr};
+pub use attributes::{
+    FileTime, Owner, get_xattr, list_xattrs, remove_xattr, set_mode, set_owner, set_times, set_xattr,
+};
 pub use create::CreateAs;
 pub use removal::remove_tree_at;
 

@@ -77,5 +77,6 @@ pub use spec::default_security::{has_default_paths, is_default_capability};
 pub use stats::Stats;
 pub use view::*;
 pub use volumes::{
-    Contents, DiscoveredVolume, GatherOutcome, OverwritePolicy, VolumeDriver, VolumeGcInfo, Volumes,
+    Contents, DiscoveredVolume, Export, GatherOutcome, OverwritePolicy, Staging, TransferError,
+    TransferProgress, VolumeDriver, VolumeGcInfo, Volumes,
 };

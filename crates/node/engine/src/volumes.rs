@@ -11,14 +11,18 @@ mod fill;
 mod gc;
 mod identity;
 mod local;
+mod moves;
 mod plugin;
 mod shared;
+mod transfer;
 mod uses;
 
 pub use backup::OverwritePolicy;
 pub use driver::{DiscoveredVolume, VolumeDriver};
 pub use gc::{Contents, VolumeGcInfo};
+pub use moves::{Export, Staging};
 pub use shared::GatherOutcome;
+pub use transfer::{TransferError, TransferProgress};
 
 use crate::context::{Context, blocking, random_id};
 use crate::dirs::tree_size;
@@ -58,6 +62,8 @@ struct Inner {
     known: Mutex<HashMap<String, VolumeRecord>>,
     /// Containers that refer to a volume, including those that are being created.
     users: Mutex<Users>,
+    /// The volumes that are mounted now, each with its user.
+    mounted: Mutex<BTreeSet<(String, String)>>,
     /// The names that each plug-in has listed last.
     listed: Mutex<BTreeMap<String, BTreeSet<String>>>,
     locks: Locks,
@@ -79,6 +85,7 @@ impl Volumes {
             drivers: RwLock::new(BTreeMap::from([(LOCAL.to_owned(), local)])),
             known: Mutex::new(known),
             users: Mutex::default(),
+            mounted: Mutex::default(),
             listed: Mutex::default(),
             locks: Locks::default(),
             is_open: AtomicBool::new(false),
@@ -179,6 +186,7 @@ impl Volumes {
             self.provide(&known).await?;
             return Ok(known);
         }
+        self.check_not_moving(&name)?;
         let is_open = request.driver.is_empty() && request.options.is_empty() && !anonymous;
         let found = if is_open { self.locate(&name).await? } else { None };
         found.iter().try_for_each(check_owner)?;

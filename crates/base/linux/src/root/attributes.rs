@@ -79,6 +79,11 @@ pub fn set_xattr(fd: BorrowedFd<'_>, name: &OsStr, value: &[u8]) -> io::Result<(
     Ok(rustix::fs::setxattr(proc_path(fd), name, value, XattrFlags::empty())?)
 }
 
+/// Removes an extended attribute of the object behind `fd`, which may be an `O_PATH` descriptor.
+pub fn remove_xattr(fd: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
+    Ok(rustix::fs::removexattr(proc_path(fd), name)?)
+}
+
 /// Sets owner and group of the object behind `fd`, which may be an `O_PATH` descriptor of a link.
 pub fn set_owner(fd: BorrowedFd<'_>, owner: Owner) -> io::Result<()> {
     let (uid, gid) = (owner.uid.map(Uid::from_raw), owner.gid.map(Gid::from_raw));

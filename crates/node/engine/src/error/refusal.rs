@@ -91,6 +91,18 @@ pub enum Conflict {
     /// The volume of this name has other options.
     #[error("create {0}: conflict: volume already exists but specified options are different")]
     VolumeOptions(String),
+    /// A move has fenced the volume, or has reserved its name.
+    #[error("volume {0} is moving between nodes. See `gantry volume ls --cluster`")]
+    VolumeMoving(String),
+    /// The final pass of a move could miss a write.
+    #[error("volume {0} is still in use by a container, a backup or `cp`. Move it when that has ended")]
+    MoveInUse(String),
+    /// The target of a move has another volume with the name.
+    #[error("this node already has a volume {0}. If you do not need that one, remove it")]
+    MoveOccupied(String),
+    /// The target of a move has lost its copy.
+    #[error("the copy of volume {0} is gone from this node")]
+    MoveIncomplete(String),
     /// A backup would replace files that containers use.
     #[error("restore volume {volume}: containers use it, remove them first: {}", users.join(", "))]
     RestoreInUse {

@@ -132,6 +132,7 @@ impl Volumes {
     /// Refuses a volume whose content can't be exchanged in one step, or must not be.
     pub fn check_restore(&self, name: &str, occupied: OverwritePolicy) -> Result<()> {
         check_volume_name(name).map_err(rejected)?;
+        self.check_not_moving(name)?;
         let Some(record) = self.known(name) else { return Ok(()) };
         if let Some(users) = self.users().remove(name) {
             let users = users.iter().map(|id| id.short().to_owned()).collect();

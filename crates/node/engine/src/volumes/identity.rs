@@ -9,11 +9,11 @@ use gantry_model::task_volume::{Inventory, LocalVolume, inventory_key, is_node_b
 use std::io::Write;
 use std::path::Path;
 
-const ID_FILE: &str = "id";
+pub(super) const ID_FILE: &str = "id";
 /// In hexadecimal digits.
 const ID_LEN: usize = 16;
 
-fn is_bound(record: &VolumeRecord) -> bool {
+pub(super) fn is_bound(record: &VolumeRecord) -> bool {
     is_node_bound(&record.driver, &record.options, &record.labels)
 }
 

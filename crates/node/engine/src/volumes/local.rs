@@ -70,7 +70,7 @@ impl VolumeDriver for Local {
     fn create(&self, name: &str, options: &Options) -> Result<()> {
         let path = self.path(name);
         std::fs::create_dir_all(&path).map_err(io("create volume folder", &path))?;
-        size(options)?.map_or(Ok(()), |bytes| crate::quota::limit(SIZE_DESCRIPTION, &path, &[], bytes))
+        limit(&path, options)
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -164,6 +164,11 @@ impl VolumeDriver for Local {
 /// Whether a volume with these options is only a folder of the engine.
 pub(super) fn is_dir(options: &Options) -> bool {
     options.keys().all(|key| key == "size")
+}
+
+/// Gives an empty directory the quota that the options ask for, if any.
+pub(super) fn limit(dir: &Path, options: &Options) -> Result<()> {
+    size(options)?.map_or(Ok(()), |bytes| crate::quota::limit(SIZE_DESCRIPTION, dir, &[], bytes))
 }
 
 /// The quota that the options ask for.

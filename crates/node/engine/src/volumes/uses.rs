@@ -29,6 +29,7 @@ impl Volumes {
 
     /// Unregisters a container that was removed or never finished.
     pub(crate) fn release(&self, container: &ContainerId) {
+        self.inner.mounted.lock().retain(|(_, user)| user != container.as_str());
         self.inner.users.lock().retain(|_, containers| {
             containers.remove(container);
             !containers.is_empty()
@@ -119,6 +120,7 @@ impl Volumes {
         container: &ContainerId,
     ) -> Result<(PathBuf, Option<OwnedFd>)> {
         let record = self.record(name)?;
+        self.begin_use(name, container.as_str())?;
         self.take_over(&record);
         let place = self.driver(&record.driver).mount(name, &record.options, container.as_str())?;
         if subpath.is_empty() && place.inside.as_os_str().is_empty() {
@@ -141,6 +143,7 @@ impl Volumes {
     pub(crate) fn mount_temporarily(&self, name: &str) -> Result<(Root, MountGuard)> {
         let record = self.record(name)?;
         let visit = MountGuard { volumes: self.clone(), record: record.clone(), user: random_id()? };
+        self.begin_use(name, &visit.user)?;
         let place = self.driver(&record.driver).mount(name, &record.options, &visit.user)?;
         Ok((place.open()?, visit))
     }
@@ -158,7 +161,15 @@ impl Volumes {
         }
     }
 
+    /// Registers a mount until [`Self::end_use`], also if it is refused. So a move either sees the mount, or the mount
+    /// sees its fence.
+    fn begin_use(&self, name: &str, user: &str) -> Result<()> {
+        self.inner.mounted.lock().insert((name.to_owned(), user.to_owned()));
+        self.check_not_moving(name)
+    }
+
     fn end_use(&self, record: &VolumeRecord, user: &str) {
+        self.inner.mounted.lock().remove(&(record.name.clone(), user.to_owned()));
         if let Err(error) = self.driver(&record.driver).unmount(&record.name, &record.options, user) {
             tracing::warn!(volume = record.name, error = error.full_message(), "unmount volume");
         }

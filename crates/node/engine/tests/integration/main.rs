@@ -9,3 +9,4 @@ mod parts;
 mod races;
 mod reopen;
 mod streams;
+mod volume_moves;

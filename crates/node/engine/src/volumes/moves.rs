@@ -1,0 +1,335 @@
+//! A node's side of moving a volume to another node. The cluster decides when each step is taken. All can be repeated.
+//!
+//! ```text
+//! source   volumes/NAME/fenced      while it exists, nothing can mount the volume
+//! target   staging/NAME/            while it exists, nothing can create or mount a volume of this name
+//!                       _data, id   as in a volume
+//!                       manifest    written last: the copy is complete, verified and on disk, and never changes again
+//! ```
+//!
+//! These are files, so they hold from the moment that a new engine opens, before it has heard from the cluster.
+
+use super::identity::{ID_FILE, is_bound};
+use super::transfer::{self, Mirror, Pass, TransferError, TransferProgress};
+use super::{LOCAL, Volumes, local};
+use crate::context::{blocking, random_bytes};
+use crate::dirs::{make_private, names, remove_small};
+use crate::error::{Conflict, Error, Result, io};
+use crate::record::{Table, VolumeRecord};
+use gantry_linux::root::Root;
+use gantry_model::container::check_volume_name;
+use gantry_model::task_volume::is_node_bound;
+use gantry_model::volume_move::MovedVolume;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{ErrorKind, Read, Write};
+use std::path::{Path, PathBuf};
+
+const FENCE_FILE: &str = "fenced";
+const MANIFEST_FILE: &str = "manifest";
+const MANIFEST_DRAFT: &str = "manifest.new";
+const DATA_DIR: &str = "_data";
+const PARKED_DIR: &str = "parked";
+
+/// What moves with a volume besides its files.
+#[derive(Debug, Serialize, Deserialize)]
+struct Manifest {
+    labels: BTreeMap<String, String>,
+    options: BTreeMap<String, String>,
+    created: Timestamp,
+    anonymous: bool,
+}
+
+/// A volume that is ready to be sent once.
+#[derive(Debug)]
+pub struct Export {
+    root: Root,
+    manifest: Manifest,
+    is_final: bool,
+}
+
+impl Export {
+    /// Sends one pass to a [`Staging`] on another node. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the stream breaks or a file cannot be read, and in the final pass if a file changes.
+    pub fn send(&self, stream: impl Read + Write) -> std::result::Result<(), TransferError> {
+        let header = serde_json::to_vec(&self.manifest).expect("a manifest has only maps with string keys");
+        transfer::send(&self.root, &header, Pass::new(&self.root, self.is_final), stream)
+    }
+}
+
+/// The copy of a volume that is moving to this node. It is not a volume yet.
+pub struct Staging {
+    /// `None` once the copy is complete.
+    open: Option<OpenStaging>,
+}
+
+struct OpenStaging {
+    /// Not a path, because the directory may be discarded during a pass, and another move may get its name.
+    dir: Root,
+    /// syncfs(2) reports the errors that have occurred since this was opened.
+    sync: File,
+    mirror: Mirror,
+    /// Whether an earlier pass has stored the manifest. A volume's labels and options never change.
+    has_manifest: bool,
+}
+
+impl Staging {
+    /// Whether a final pass has succeeded, perhaps under an earlier engine.
+    pub fn is_complete(&self) -> bool {
+        self.open.is_none()
+    }
+
+    /// Receives one pass from an [`Export`], and waits until the disk has it. Does nothing to a complete copy. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// Only after [`TransferError::Stream`] may another pass follow.
+    pub fn receive(
+        &mut self,
+        stream: impl Read + Write,
+        is_final: bool,
+        progress: &TransferProgress,
+    ) -> std::result::Result<(), TransferError> {
+        let Some(OpenStaging { dir, sync, mirror, has_manifest }) = &mut self.open else { return Ok(()) };
+        mirror.receive(stream, is_final, progress, |header| {
+            if std::mem::replace(has_manifest, true) { Ok(()) } else { accept_manifest(dir, header) }
+        })?;
+        rustix::fs::syncfs(&*sync).map_err(|errno| io("sync", dir.host_path())(errno.into()))?;
+        if is_final {
+            dir.rmdir(PARKED_DIR)
+                .and_then(|()| dir.rename(MANIFEST_DRAFT, MANIFEST_FILE))
+                .map_err(Error::from)?;
+            sync.sync_all().map_err(io("sync", dir.host_path()))?;
+            self.open = None;
+        }
+        Ok(())
+    }
+}
+
+/// Stores what the source says about a volume, and sets the quota while the copy is still empty.
+fn accept_manifest(dir: &Root, header: &[u8]) -> std::result::Result<(), TransferError> {
+    // Other options would mount a device or a directory of this node.
+    let manifest = serde_json::from_slice::<Manifest>(header).ok();
+    let manifest = manifest.filter(|manifest| is_node_bound(LOCAL, &manifest.options, &manifest.labels));
+    let manifest = manifest.ok_or(TransferError::Protocol("invalid labels or options"))?;
+    local::limit(&dir.host_path().join(DATA_DIR), &manifest.options)?;
+    let mut file = dir.create_new(MANIFEST_DRAFT, 0o600).map_err(Error::from)?;
+    Ok(file.write_all(header).map_err(io("write the manifest in", dir.host_path()))?)
+}
+
+fn create_staging(path: &Path, id: &str) -> Result<Staging> {
+    make_private(path)?;
+    let (dir, sync) = (Root::open(path)?, File::open(path).map_err(io("open", path))?);
+    dir.create_new(ID_FILE, 0o644)?.write_all(id.as_bytes()).map_err(io("write the id in", path))?;
+    dir.mkdir(DATA_DIR, 0o700)?;
+    dir.mkdir(PARKED_DIR, 0o700)?;
+    let mut key = [0; 16];
+    key.copy_from_slice(&random_bytes()?[..16]);
+    let mirror = Mirror::new(dir.subroot(DATA_DIR)?, dir.subroot(PARKED_DIR)?, key);
+    Ok(Staging { open: Some(OpenStaging { dir, sync, mirror, has_manifest: false }) })
+}
+
+/// Returns the manifest in a staging directory, if that has a complete copy with this id.
+fn complete_manifest(dir: &Path, id: &str) -> Option<Manifest> {
+    std::fs::read_to_string(dir.join(ID_FILE)).ok().filter(|own| own == id)?;
+    serde_json::from_slice(&std::fs::read(dir.join(MANIFEST_FILE)).ok()?).ok()
+}
+
+impl Volumes {
+    fn staging_root(&self) -> PathBuf {
+        self.inner.context.config.data_dir.join("staging")
+    }
+
+    fn fence_path(&self, name: &str) -> PathBuf {
+        self.driver(LOCAL).path(name).with_file_name(FENCE_FILE)
+    }
+
+    /// Refuses a volume that is fenced, and a name that is reserved for a move to this node.
+    pub(super) fn check_not_moving(&self, name: &str) -> Result<()> {
+        // The names of a plugin's volumes may be any paths.
+        let is_moving = check_volume_name(name).is_ok()
+            && (self.fence_path(name).exists() || self.staging_root().join(name).exists());
+        if is_moving { Err(Conflict::VolumeMoving(name.to_owned()).into()) } else { Ok(()) }
+    }
+
+    /// Whether a running container, a backup or a copy of files has the volume mounted.
+    pub fn is_mounted(&self, name: &str) -> bool {
+        self.inner.mounted.lock().iter().any(|(volume, _)| volume == name)
+    }
+
+    /// Returns the record of the volume that a move takes from this node, unless that is gone or was replaced.
+    async fn original(&self, volume: &MovedVolume) -> Option<VolumeRecord> {
+        let id = self.id(&volume.name).await.unwrap_or_default();
+        self.known(&volume.name).filter(|record| is_bound(record) && id == volume.source_id)
+    }
+
+    async fn is_published(&self, volume: &MovedVolume) -> bool {
+        self.id(&volume.name).await.as_ref() == Some(&volume.target_id)
+    }
+
+    /// Opens a volume for one pass of a move.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node does not have that very volume, and for the final pass unless it is fenced and not mounted.
+    pub async fn export(&self, volume: &MovedVolume, is_final: bool) -> Result<Export> {
+        let name = &volume.name;
+        let record = self.original(volume).await.ok_or_else(|| Error::NoSuchVolume(name.clone()))?;
+        // A mount is registered before it checks the fence. With the opposite order here, one of the two fails.
+        if is_final && (!self.fence_path(name).exists() || self.is_mounted(name)) {
+            return Err(Conflict::MoveInUse(name.clone()).into());
+        }
+        let VolumeRecord { labels, options, created, anonymous, .. } = record;
+        let manifest = Manifest { labels, options, created, anonymous };
+        Ok(Export { root: Root::open(self.path(name))?, manifest, is_final })
+    }
+
+    /// Keeps everything from mounting a volume, until [`Self::retain_moves`] lifts the fence. Existing mounts stay.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the fence cannot be written to the disk.
+    pub async fn fence(&self, volume: &MovedVolume) -> Result<()> {
+        // A restore checks the fence under this lock.
+        let _alone = self.inner.locks.acquire(&volume.name).await;
+        let path = self.fence_path(&volume.name);
+        if path.exists() || self.original(volume).await.is_none() {
+            return Ok(());
+        }
+        blocking("fencing a volume", move || {
+            // An empty file needs no block, and a full disk is a common reason for a move.
+            File::create(&path).map_err(io("create", &path))?;
+            let synced = path.parent().map_or(Ok(()), local::sync_dir);
+            synced.inspect_err(|_| drop(std::fs::remove_file(&path)))
+        })
+        .await
+    }
+
+    /// Removes the original of a volume that has moved, if it is still fenced. The containers of ended tasks may refer
+    /// to it. They stay for their logs.
+    ///
+    /// # Errors
+    ///
+    /// Fails if its directory or its record cannot be removed.
+    pub async fn remove_original(&self, volume: &MovedVolume) -> Result<()> {
+        let _alone = self.inner.locks.acquire(&volume.name).await;
+        match self.original(volume).await {
+            Some(record) if self.fence_path(&volume.name).exists() => self.drop_unused(record).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Reserves a volume's name, and returns an empty copy, or the complete one of the same move. An empty volume that no
+    /// task has used makes way.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node has any other volume of that name.
+    pub async fn stage(&self, volume: &MovedVolume) -> Result<Staging> {
+        let name = &volume.name;
+        let _alone = self.inner.locks.acquire(name).await;
+        let path = self.staging_root().join(name);
+        if self.is_published(volume).await || complete_manifest(&path, &volume.target_id).is_some() {
+            return Ok(Staging { open: None });
+        }
+        let (this, dir, id) = (self.clone(), path.clone(), volume.target_id.clone());
+        let staging = blocking("staging a volume", move || {
+            this.discard_staging(&dir)?;
+            create_staging(&dir, &id)
+        })
+        .await?;
+        // From here on, nothing new can mount it.
+        if let Some(record) = self.known(name) {
+            let is_empty = || match std::fs::read_dir(self.path(name)) {
+                Ok(mut entries) => entries.next().is_none(),
+                Err(error) => error.kind() == ErrorKind::NotFound,
+            };
+            if self.id(name).await.is_some() || !is_bound(&record) || self.is_mounted(name) || !is_empty() {
+                self.discard_staging(&path)?;
+                return Err(Conflict::MoveOccupied(name.clone()).into());
+            }
+            self.drop_unused(record).await?;
+        }
+        Ok(staging)
+    }
+
+    /// Turns a complete copy into the volume.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is neither such a copy nor that volume.
+    pub async fn publish(&self, volume: &MovedVolume) -> Result<()> {
+        let name = &volume.name;
+        let _alone = self.inner.locks.acquire(name).await;
+        if self.is_published(volume).await {
+            return Ok(());
+        }
+        let (from, to) =
+            (self.staging_root().join(name), self.inner.context.config.data_dir.join("volumes").join(name));
+        let Some(Manifest { labels, options, created, anonymous }) =
+            complete_manifest(&from, &volume.target_id)
+        else {
+            return Err(Conflict::MoveIncomplete(name.clone()).into());
+        };
+        let record = VolumeRecord {
+            labels,
+            options,
+            anonymous,
+            ..VolumeRecord::bare(name.clone(), LOCAL.to_owned(), created)
+        };
+        // The record comes first. Without it, the next engine would take the directory for a volume without labels.
+        self.inner.context.records.put(Table::Volumes, name, &record).await?;
+        blocking("publishing a volume", move || {
+            std::fs::rename(&from, &to).map_err(io("move the copy to", &to))?;
+            // It does no harm if it stays.
+            drop(std::fs::remove_file(to.join(MANIFEST_FILE)));
+            to.parent().map_or(Ok(()), local::sync_dir)
+        })
+        .await?;
+        self.know(record.clone());
+        self.event("create", &record);
+        Ok(())
+    }
+
+    /// Lifts the fences of all volumes except `fenced`, and deletes all staging directories except `staged`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first failure, after it has tried all.
+    pub async fn retain_moves(&self, fenced: BTreeSet<String>, staged: BTreeSet<String>) -> Result<()> {
+        let this = self.clone();
+        blocking("ending moves of volumes", move || {
+            let mut outcome = Ok(());
+            let known: Vec<String> = this
+                .inner
+                .known
+                .lock()
+                .values()
+                .filter(|it| is_bound(it))
+                .map(|it| it.name.clone())
+                .collect();
+            for name in known.iter().filter(|name| !fenced.contains(*name)) {
+                let path = this.fence_path(name);
+                if path.exists() {
+                    outcome = outcome.and(std::fs::remove_file(&path).map_err(io("remove", &path)));
+                }
+            }
+            let root = this.staging_root();
+            for name in names(&root).unwrap_or_default().iter().filter(|name| !staged.contains(*name)) {
+                outcome = outcome.and(this.discard_staging(&root.join(name)));
+            }
+            outcome
+        })
+        .await
+    }
+
+    fn discard_staging(&self, dir: &Path) -> Result<()> {
+        // A full file system may have no room for the name in the trash.
+        self.inner.context.discard(dir).or_else(|_| remove_small(dir))
+    }
+}
