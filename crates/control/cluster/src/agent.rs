@@ -4,7 +4,7 @@
 //! | task | woken by | publishes |
 //! |---|---|---|
 //! | session ([`session`]) | the leader's messages, heartbeat timer, reports | assignments, the desired role, reports and volumes to the leader |
-//! | worker ([`worker`]) | assignments | overlay state, goals of runners, the tasks that were applied |
+//! | worker ([`worker`]) | assignments | overlay state, moves of volumes, goals of runners, the tasks that were applied |
 //! | networks ([`networks`]) | assignments | the index of the last assignment whose networks exist here |
 //! | runner, one for each task ([`runner`]) | its goal, its container | reports |
 //! | sweeper ([`logs`]) | a timer | nothing; it removes the logs of runs that have left the history |
@@ -25,6 +25,7 @@ pub mod worker;
 use crate::error::{Error, ErrorKind, Result};
 use crate::executor::Executor;
 use crate::identity::keystore::Keystore;
+use crate::identity::tls::Credentials;
 use crate::manager::dispatcher::AttachCall;
 use crate::proto::dispatcher_client::DispatcherClient;
 use crate::proto::{Empty, Payload};
@@ -62,6 +63,10 @@ pub struct AgentConfig {
     pub addr: String,
     /// The address of its tunnel endpoint.
     pub data_path_addr: String,
+    /// The address at which it accepts streams from other nodes.
+    pub stream_addr: String,
+    /// Its certificate, for those streams.
+    pub credentials: Credentials,
     /// The CA's certificate, for the node's description.
     pub root_pem: String,
     /// Calls to the managers.

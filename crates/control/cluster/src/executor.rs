@@ -14,11 +14,17 @@
 //! futures (to stop the task while its image is pulled). Then it calls `stop` or `remove`. It may call every
 //! method again after a restart of the daemon.
 
+mod move_client;
+
+pub use crate::rpc::stream::NodeStream;
+pub use move_client::MoveClient;
+
 use crate::error::{Error, Result};
 use crate::proto::ImageRequest;
 use crate::proto::images_client::ImagesClient;
 use crate::rpc::dial::MAX_MESSAGE_BYTES;
 use crate::rpc::leader::LeaderClient;
+use crate::rpc::stream::StreamHandler;
 use futures_util::StreamExt;
 use gantry_model::http_ingress::{CERTIFICATE_LABEL, CHALLENGE_LABEL, HttpIngressService};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
@@ -32,6 +38,7 @@ use gantry_model::shared::Shared;
 use gantry_model::task::TaskCondition;
 use gantry_model::task::{Task, TaskContainerStatus};
 use gantry_model::task_volume::Inventory;
+use gantry_model::volume_move::MoveAssignment;
 use gantry_planner::Assignment;
 use serde::{Deserialize, Serialize};
 use std::pin::Pin;
@@ -83,6 +90,20 @@ pub trait Executor: Send + Sync + 'static {
 
     /// Serves this node's API to a client that comes through a manager.
     async fn serve_api(&self, _client: UnixStream) {}
+
+    /// Takes a stream that another node has opened, and must not block. The service decides what that node may do: its
+    /// certificate is valid, but it may have been removed from the cluster.
+    fn serve_stream(&self, _stream: NodeStream) {}
+
+    /// Receives the node's part in all moves of volumes, and undoes what is left of others. It is called before the
+    /// tasks of the same assignment start, never with an assignment from the disk, and again after an error.
+    async fn follow_volume_moves(
+        &self,
+        _moves: &[MoveAssignment],
+        _client: &MoveClient,
+    ) -> Result<(), TaskError> {
+        Ok(())
+    }
 
     /// Removes the containers of all of the cluster's tasks except these. It is called once when the agent
     /// starts, and with an empty list when the node leaves the cluster.
@@ -136,6 +157,12 @@ pub trait Executor: Send + Sync + 'static {
     /// The nodes from which this one hears nothing at all, not even from their kernels. It is called several
     /// times a second.
     fn silent_nodes(&self) -> Vec<NodeId>;
+}
+
+/// Returns a handler that gives streams to an executor.
+pub(crate) fn stream_handler(executor: &Arc<dyn Executor>) -> StreamHandler {
+    let executor = Arc::clone(executor);
+    Arc::new(move |stream: NodeStream| executor.serve_stream(stream))
 }
 
 /// Waits for news of requests that wait for a task; for ever if there will be none.

@@ -54,7 +54,8 @@ pub use config::{
 pub use error::{Error, ErrorKind, Result};
 pub use executor::{
     Adopted, Executor, HttpIngressUpdate, ImageSource, LogChunk, LogMessage, LogMessages, LogOptions,
-    LogSource, LogStream, TaskContext, TaskController, TaskError, TaskExit, async_trait,
+    LogSource, LogStream, MoveClient, NodeStream, TaskContext, TaskController, TaskError, TaskExit,
+    async_trait,
 };
 pub use gantry_model::store::{ManagerInfo, Recovery, RepairRequest, RestoreRequest, StoreInfo, StoreSpec};
 pub use gantry_planner::usage::Scope as UsageScope;

@@ -26,7 +26,7 @@ pub mod writes;
 use crate::assignment::Assignments;
 use crate::config::{RemoteManager, Timing};
 use crate::error::{Error, ErrorKind, Result};
-use crate::executor::Executor;
+use crate::executor::{Executor, stream_handler};
 use crate::identity::tls::Credentials;
 use crate::proto;
 use crate::proto::control_client::ControlClient;
@@ -151,7 +151,8 @@ impl Manager {
     }
 
     async fn serve(self, listener: Listener, credentials: Credentials, executor: Arc<dyn Executor>) {
-        let (incoming, accepting) = listen::accept(listener, credentials, self.stop.clone());
+        let (incoming, accepting) =
+            listen::accept(listener, credentials, stream_handler(&executor), self.stop.clone());
         // `shutdown` must wait for the listener to close, because the next manager binds the same address at once.
         self.spawn(accepting);
         let identity =

@@ -13,6 +13,7 @@ pub mod address;
 mod compat;
 mod generation_watch;
 pub mod join;
+mod stream_listener;
 mod supervisor;
 
 use crate::agent::{Agent, AgentConfig};
@@ -175,6 +176,7 @@ struct Shared {
     calls: LeaderClient,
     agent: Agent,
     manager: RwLock<Option<Manager>>,
+    stream_listener: stream_listener::StreamListener,
     events: broadcast::Sender<ClusterEvent>,
     disk: tokio::sync::Mutex<()>,
     stop: CancellationToken,
@@ -209,6 +211,12 @@ impl Node {
                 node_id: settings.node_id.clone(),
                 addr: address::host(&settings.advertise).to_owned(),
                 data_path_addr: settings.data_path.clone(),
+                stream_addr: if settings.is_single_node() {
+                    String::new()
+                } else {
+                    settings.advertise.clone()
+                },
+                credentials: credentials.clone(),
                 root_pem,
                 calls: calls.clone(),
                 executor: Arc::clone(&config.executor),
@@ -231,6 +239,7 @@ impl Node {
                 calls,
                 agent,
                 manager: RwLock::new(manager),
+                stream_listener: stream_listener::StreamListener::default(),
                 events,
                 disk: tokio::sync::Mutex::new(()),
                 stop: CancellationToken::new(),

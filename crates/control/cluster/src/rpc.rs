@@ -8,3 +8,4 @@ pub mod listen;
 pub mod relay;
 pub mod socket;
 pub mod status;
+pub mod stream;

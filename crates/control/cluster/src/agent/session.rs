@@ -93,6 +93,7 @@ async fn session(agent: &Agent) -> Result<()> {
     let described = config.executor.describe().await;
     let mut description = described.clone();
     gantry_planner::upgrade::advertise(&mut description.engine);
+    description.engine.stream_addr.clone_from(&config.stream_addr);
     description.tls_info =
         ca::tls_info(&config.root_pem).map_err(|e| Error::from_cause("describe the node", &e))?;
     let description =

@@ -1,11 +1,14 @@
-//! Connects a manager that waits to this node's API.
+//! Connects a manager that waits to this node's API, or to its streams.
 
 use super::Agent;
 use crate::config::RemoteManager;
 use crate::error::{Error, Result};
+use crate::executor::stream_handler;
 use crate::proto::tunnels_client::TunnelsClient;
 use crate::proto::{Invitation, Payload};
-use crate::rpc::relay::{BACKLOG, relay};
+use crate::rpc::listen::accept_stream;
+use crate::rpc::relay::{BACKLOG, relay, tunnel_name};
+use crate::rpc::socket::Stream;
 use crate::rpc::status::error_of;
 use gantry_model::id::NodeId;
 use tokio::net::UnixStream;
@@ -17,7 +20,7 @@ pub async fn open(agent: Agent, invitation: Invitation) {
     let tunnel = invitation.tunnel.clone();
     tokio::select! {
         carried = carry(&agent, invitation) => if let Err(error) = carried {
-            tracing::warn!(tunnel, %error, "connect a manager to this node's API");
+            tracing::warn!(tunnel, %error, "connect a manager to this node");
         },
         () = agent.shared.stop.cancelled() => {}
     }
@@ -32,11 +35,17 @@ async fn carry(agent: &Agent, invitation: Invitation) -> Result<()> {
     let channel = agent.calls().connect(&manager).await?;
     let (near, far) = UnixStream::pair().map_err(|e| Error::from_cause("make a socket", &e))?;
     let (sender, messages) = mpsc::channel(BACKLOG);
-    let hello = Payload { data: invitation.tunnel.into_bytes() };
+    let hello = Payload { data: tunnel_name(&invitation.tunnel, invitation.is_stream).into_bytes() };
     sender.send(hello).await.map_err(|e| Error::from_cause("name the tunnel", &e))?;
     let answer = TunnelsClient::new(channel).open(ReceiverStream::new(messages)).await;
     let incoming = answer.map_err(|status| error_of(&status).0)?.into_inner();
-    agent.shared.config.executor.serve_api(near).await;
+    let config = &agent.shared.config;
+    if invitation.is_stream {
+        let (credentials, handler) = (config.credentials.clone(), stream_handler(&config.executor));
+        gantry_task::spawn(accept_stream(Stream::Right(near), manager.addr, credentials, handler));
+    } else {
+        config.executor.serve_api(near).await;
+    }
     relay(far, sender, incoming).await;
     Ok(())
 }

@@ -2,21 +2,30 @@
 
 use super::runner::{Runner, SettledIndex, StoppingWriters};
 use super::{Agent, AgentConfig, ReceivedAssignment, disk};
-use crate::executor::{HttpIngressUpdate, ImageSource, TaskContext};
+use crate::executor::{HttpIngressUpdate, ImageSource, MoveClient, TaskContext};
 use gantry_model::id::{ConfigId, SecretId, TaskId};
 use gantry_model::overlay::OverlayState;
 use gantry_model::secret::{Config, Secret};
 use gantry_model::shared::Shared;
 use gantry_model::task::{Goal, Task, TaskState, TaskStatus};
+use gantry_model::volume_move::MoveAssignment;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// The pause after the executor has failed to follow the moves of volumes.
+const MOVE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 struct Worker {
     agent: Agent,
     hostname: String,
     runners: BTreeMap<TaskId, Runner>,
     writers: StoppingWriters,
+    move_client: MoveClient,
+    /// The moves of volumes that the executor follows; `None` at first, and after an error.
+    moves: Option<Vec<MoveAssignment>>,
     /// The previous assignment.
     before: Option<Arc<ReceivedAssignment>>,
 }
@@ -30,6 +39,8 @@ pub async fn run(agent: Agent) {
         hostname,
         runners: BTreeMap::new(),
         writers: StoppingWriters::default(),
+        move_client: move_client(&agent.shared.config, agent.shared.stop.clone()),
+        moves: None,
         before: None,
     };
     let first = assignment.borrow_and_update().clone();
@@ -42,6 +53,10 @@ pub async fn run(agent: Agent) {
         }
         tokio::select! {
             changed = assignment.changed() => if changed.is_err() { break },
+            () = tokio::time::sleep(MOVE_RETRY_DELAY), if worker.moves.is_none() => {
+                worker.follow_moves().await;
+                continue;
+            }
             () = agent.shared.stop.cancelled() => break,
         }
         next = assignment.borrow_and_update().clone();
@@ -52,10 +67,18 @@ pub async fn run(agent: Agent) {
     }
 }
 
+fn move_client(config: &AgentConfig, stop: CancellationToken) -> MoveClient {
+    MoveClient::new(config.credentials.clone(), config.calls.clone(), stop)
+}
+
 /// Removes all of the cluster's tasks and networks from this node.
 pub async fn clear(config: &AgentConfig) {
     config.executor.retain(&[]).await;
     config.executor.forget_runs(config.executor.logged_runs().await).await;
+    let client = move_client(config, CancellationToken::new());
+    if let Err(error) = config.executor.follow_volume_moves(&[], &client).await {
+        tracing::warn!(%error, "end the moves of volumes");
+    }
     config.executor.learn_networks(&[]).await;
     config.executor.learn_http_ingress(HttpIngressUpdate::default()).await;
     let nothing = OverlayState {
@@ -95,6 +118,7 @@ impl Worker {
             self.agent.shared.config.executor.learn_http_ingress(http_ingress).await;
         }
         self.before = Some(Arc::clone(received));
+        self.follow_moves().await;
         let listed: BTreeSet<TaskId> = assignment.task_ids().collect();
         self.remove(&listed);
         // A task that starts must know of all that stop.
@@ -105,6 +129,28 @@ impl Worker {
         }
         self.agent.shared.followed.send_replace(received.index);
         self.agent.shared.applied.send_replace(listed);
+    }
+
+    /// Gives the executor the moves of the last assignment. One from the disk may be outdated, and must neither lift a
+    /// fence nor delete a copy.
+    async fn follow_moves(&mut self) {
+        let Some(received) = self.before.clone().filter(|received| received.index > 0) else { return };
+        let moves = &received.assignment.volume_moves;
+        if self.moves.as_ref() == Some(moves) {
+            return;
+        }
+        let followed = self.agent.shared.config.executor.follow_volume_moves(moves, &self.move_client).await;
+        if let Err(error) = &followed {
+            tracing::warn!(%error, "follow the moves of volumes; trying again");
+        }
+        self.moves = followed.is_ok().then(|| moves.clone());
+        if !moves.is_empty() {
+            // Services may be waiting for the inventory. If this report fails, the periodic one follows.
+            let agent = self.agent.clone();
+            let report =
+                async move { drop(agent.shared.stop.run_until_cancelled(agent.report_volumes()).await) };
+            self.agent.shared.tasks.spawn(gantry_task::boxed(report));
+        }
     }
 
     fn remove(&mut self, listed: &BTreeSet<TaskId>) {

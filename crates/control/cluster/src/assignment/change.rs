@@ -8,6 +8,7 @@ use gantry_model::overlay::change::OverlayChange;
 use gantry_model::secret::{Config, Secret};
 use gantry_model::shared::Shared;
 use gantry_model::task::Task;
+use gantry_model::volume_move::MoveAssignment;
 use gantry_planner::Assignment;
 use gantry_rbac::record::Entry;
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,9 @@ pub struct AssignmentChange {
     /// With the new index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rights: Option<(u64, ListChange<Shared<Entry>>)>,
+    /// All of them, if any has changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    volume_moves: Option<Vec<MoveAssignment>>,
 }
 
 impl AssignmentChange {
@@ -39,6 +43,7 @@ impl AssignmentChange {
             front: ListChange::between(&old.front, &new.front),
             rights: (old.rights != new.rights)
                 .then(|| (new.rights.index, ListChange::between(&old.rights.entries, &new.rights.entries))),
+            volume_moves: (old.volume_moves != new.volume_moves).then(|| new.volume_moves.clone()),
         }
     }
 
@@ -49,8 +54,16 @@ impl AssignmentChange {
 
     /// Applies the difference.
     pub fn apply(self, assignment: &mut Assignment) {
-        let Assignment { tasks, secrets, configs, overlay, networks, front: http_ingress, rights } =
-            assignment;
+        let Assignment {
+            tasks,
+            secrets,
+            configs,
+            overlay,
+            networks,
+            front: http_ingress,
+            rights,
+            volume_moves,
+        } = assignment;
         self.tasks.apply(tasks);
         self.secrets.apply(secrets);
         self.configs.apply(configs);
@@ -60,6 +73,9 @@ impl AssignmentChange {
         if let Some((index, change)) = self.rights {
             rights.index = index;
             change.apply(&mut rights.entries);
+        }
+        if let Some(moves) = self.volume_moves {
+            *volume_moves = moves;
         }
     }
 }

@@ -11,6 +11,9 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
 use std::sync::Arc;
 
+/// The ALPN name of streams between nodes. They share a port with gRPC.
+pub const STREAM_PROTOCOL: &[u8] = b"gantry-stream/1";
+
 /// The identity for new connections. Server, clients and renewal share it.
 #[derive(Clone)]
 pub struct Credentials {
@@ -25,6 +28,10 @@ pub struct Tls {
     pub server: Arc<ServerConfig>,
     /// For connections that this node opens.
     pub client: Arc<ClientConfig>,
+    /// For connections that may only be streams.
+    pub stream_server: Arc<ServerConfig>,
+    /// For streams that this node opens.
+    pub stream_client: Arc<ClientConfig>,
 }
 
 impl Credentials {
@@ -82,7 +89,7 @@ impl Tls {
             .with_client_cert_verifier(verifier)
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(failed("take the node's certificate"))?;
-        server.alpn_protocols = vec![b"h2".to_vec()];
+        server.alpn_protocols = vec![b"h2".to_vec(), STREAM_PROTOCOL.to_vec()];
         let mut client = client_builder()?
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, key)
@@ -91,7 +98,16 @@ impl Tls {
         // A resumed session would keep the role of the certificate that it started with.
         client.resumption = rustls::client::Resumption::disabled();
         server.send_tls13_tickets = 0;
-        Ok(Self { identity, server: Arc::new(server), client: Arc::new(client) })
+        let (mut stream_server, mut stream_client) = (server.clone(), client.clone());
+        stream_server.alpn_protocols = vec![STREAM_PROTOCOL.to_vec()];
+        stream_client.alpn_protocols = vec![STREAM_PROTOCOL.to_vec()];
+        Ok(Self {
+            identity,
+            server: Arc::new(server),
+            client: Arc::new(client),
+            stream_server: Arc::new(stream_server),
+            stream_client: Arc::new(stream_client),
+        })
     }
 }
 

@@ -20,9 +20,9 @@ use gantry_model::job::RunId;
 use gantry_model::node::{Node, NodeDescription, NodeState, PathProblem};
 use gantry_model::task::TaskStatus;
 use gantry_model::task_volume::Inventory;
+use gantry_model::volume_move::MoveReport;
 use gantry_planner::lease::LEASE_DURATION;
-use gantry_planner::usage;
-use gantry_planner::{AffectedNodes, Assignment, Change, Object, Revision};
+use gantry_planner::{AffectedNodes, Assignment, Change, Object, Revision, usage, volume_move};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -504,6 +504,16 @@ impl Dispatcher for DispatcherService {
         self.admit(&request)?;
         let silences = gantry_planner::silence::all(&self.manager.store.read());
         Ok(Response::new(Payload { data: status::json(&silences, "the answer")? }))
+    }
+
+    async fn report_volume_move(&self, request: Request<Payload>) -> Result<Response<Empty>, Status> {
+        let node = self.admit(&request)?.node_id;
+        let report: MoveReport = status::parse(&request.get_ref().data, "the report of a move")?;
+        // A new leader may not have applied the phase that the report belongs to, and would ignore it.
+        self.manager.store.confirm().await.map_err(status)?;
+        let written =
+            commit(&self.manager, |state| Ok((volume_move::report(state, &node, &report), ()))).await;
+        written.map(|()| Response::new(Empty {})).map_err(status)
     }
 
     async fn leave(&self, request: Request<Empty>) -> Result<Response<Empty>, Status> {

@@ -1,7 +1,8 @@
-//! Connections to the API of any node, for clients of this manager. Nodes do not listen for the cluster, so the leader
-//! passes an invitation on, and the node calls the manager that waits.
+//! Connections to any node: to its API for clients of this manager, and to its streams for other nodes. A node may not
+//! be reachable, so the leader passes an invitation on, and the node calls the manager that waits.
 //!
-//! A manager's clients can already run any program on any node, as a service. So a tunnel gives them no new power.
+//! A manager's clients can already run any program on any node, as a service. So a tunnel gives them no new power. A
+//! worker must never get one to an API; see [`tunnel_name`].
 
 use super::Manager;
 use crate::error::{Error, Result};
@@ -9,7 +10,7 @@ use crate::proto::control_client::ControlClient;
 use crate::proto::tunnels_server::Tunnels;
 use crate::proto::{Invitation, Manager as KnownManager, Payload, SessionMessage};
 use crate::rpc::dial::Callee;
-use crate::rpc::relay::{BACKLOG, relay};
+use crate::rpc::relay::{BACKLOG, relay, tunnel_name};
 use crate::rpc::status::{self, error_of, status};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -52,12 +53,22 @@ impl Invitations {
 impl Manager {
     /// A connection to the API of another node.
     pub async fn connect(&self, node: &NodeId) -> Result<UnixStream> {
+        self.open_tunnel(node, false).await
+    }
+
+    async fn open_tunnel(&self, node: &NodeId, is_stream: bool) -> Result<UnixStream> {
         let name = crate::identity::random::<17>().map_err(|e| Error::from_cause("name a tunnel", &e))?;
         let tunnel = TaskId::from_random(name).to_string();
         let (arrived, arrival) = oneshot::channel();
-        self.invitations.lock().insert(tunnel.clone(), PendingTunnel { node: node.clone(), arrived });
-        let connected = self.await_node(node, &tunnel, arrival).await;
-        self.invitations.lock().remove(&tunnel);
+        let key = tunnel_name(&tunnel, is_stream);
+        {
+            let mut waiting = self.invitations.lock();
+            // A caller that gives up leaves its entry behind.
+            waiting.retain(|_, pending| !pending.arrived.is_closed());
+            waiting.insert(key.clone(), PendingTunnel { node: node.clone(), arrived });
+        }
+        let connected = self.await_node(node, &tunnel, is_stream, arrival).await;
+        self.invitations.lock().remove(&key);
         connected
     }
 
@@ -65,13 +76,14 @@ impl Manager {
         &self,
         node: &NodeId,
         tunnel: &str,
+        is_stream: bool,
         arrival: oneshot::Receiver<UnixStream>,
     ) -> Result<UnixStream> {
         let own = self.store.members().into_iter().find(|member| member.node_id == *self.store.id());
         let own = own.ok_or_else(Error::not_manager)?;
         let manager = KnownManager { node_id: own.node_id.to_string(), addr: own.addr };
         let (node_id, tunnel) = (node.to_string(), tunnel.to_owned());
-        let invitation = Invitation { node_id, tunnel, manager: Some(manager) };
+        let invitation = Invitation { node_id, tunnel, manager: Some(manager), is_stream };
         self.send_invitation(invitation.clone()).await?;
         let resend = async {
             loop {
@@ -128,11 +140,29 @@ impl TunnelsService {
     pub fn new(manager: Manager) -> Self {
         Self { manager }
     }
+
+    /// Connects a socket with a call, and returns the call's responses.
+    fn carry(
+        &self,
+        socket: UnixStream,
+        incoming: Streaming<Payload>,
+    ) -> BoxStream<'static, Result<Payload, Status>> {
+        let (sender, messages) = mpsc::channel(BACKLOG);
+        let stopped = self.manager.stopped();
+        self.manager.tasks.spawn(gantry_task::boxed(async move {
+            tokio::select! {
+                () = relay(socket, sender, incoming) => {}
+                () = stopped.cancelled() => {}
+            }
+        }));
+        ReceiverStream::new(messages).map(Ok).boxed()
+    }
 }
 
 #[tonic::async_trait]
 impl Tunnels for TunnelsService {
     type OpenStream = BoxStream<'static, Result<Payload, Status>>;
+    type RelayStream = BoxStream<'static, Result<Payload, Status>>;
 
     async fn open(&self, request: Request<Streaming<Payload>>) -> Result<Response<Self::OpenStream>, Status> {
         let caller = status::subject(&request)?.node_id;
@@ -141,17 +171,27 @@ impl Tunnels for TunnelsService {
         let waiting = self.manager.invitations.take(&String::from_utf8_lossy(&name), &caller);
         let waiting = waiting.ok_or_else(|| status(Error::not_found("nobody waits for this connection")))?;
         let (near, far) = UnixStream::pair().map_err(|e| status(Error::from_cause("make a socket", &e)))?;
-        let (sender, messages) = mpsc::channel(BACKLOG);
-        let stopped = self.manager.stopped();
-        self.manager.tasks.spawn(gantry_task::boxed(async move {
-            tokio::select! {
-                () = relay(far, sender, incoming) => {}
-                () = stopped.cancelled() => {}
-            }
-        }));
         // If the client is gone, the socket ends, and with it the relay.
         drop(waiting.arrived.send(near));
-        Ok(Response::new(ReceiverStream::new(messages).map(Ok).boxed()))
+        Ok(Response::new(self.carry(far, incoming)))
+    }
+
+    async fn relay(
+        &self,
+        request: Request<Streaming<Payload>>,
+    ) -> Result<Response<Self::RelayStream>, Status> {
+        let caller = status::subject(&request)?.node_id;
+        if self.manager.store.read().node(&caller).is_none() {
+            return Err(status(Error::denied(format!(
+                "Permission denied: node {caller} is not in this swarm"
+            ))));
+        }
+        let mut incoming = request.into_inner();
+        let peer = incoming.message().await?.map(|first| first.data).unwrap_or_default();
+        let peer = NodeId::parse(&String::from_utf8_lossy(&peer));
+        let peer = peer.map_err(|error| status(Error::invalid(format!("relay a stream: {error}"))))?;
+        let socket = self.manager.open_tunnel(&peer, true).await.map_err(status)?;
+        Ok(Response::new(self.carry(socket, incoming)))
     }
 }
 

@@ -108,7 +108,8 @@ async fn step(node: &Node, wanted: Option<NodeRole>, renewal: &mut SystemTime) -
             manager.shutdown().await;
             wipe_stores(node).await?;
         }
-        _ => {}
+        (NodeRole::Worker, None) => node.shared.stream_listener.open(node).await,
+        (NodeRole::Manager, Some(_)) => {}
     }
     // The leader sends the list of members together with the assignment. A manager that is not in the list
     // was admitted, but has yet to be added.
@@ -182,6 +183,7 @@ async fn restart_manager(node: &Node, stopped: &Manager, reason: &str) -> Result
 /// Starts the node's manager from the files in its folder.
 async fn begin_manager(node: &Node, news: &str) -> Result<()> {
     let (settings, shared) = (node.settings(), &node.shared);
+    shared.stream_listener.close().await;
     let (credentials, dialer) = (&shared.credentials, &shared.dialer);
     let manager =
         start_manager(&shared.config, &shared.keystore, &settings, credentials, dialer, &shared.events)

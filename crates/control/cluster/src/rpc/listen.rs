@@ -1,12 +1,15 @@
 //! Accepts connections of other nodes. After the TLS handshake, every call can read the caller's certificate.
 
 use crate::identity::Subject;
-use crate::identity::tls::Credentials;
+use crate::identity::tls::{Credentials, STREAM_PROTOCOL};
 use crate::rpc::socket::{Listener, Stream};
+use crate::rpc::stream::{NodeStream, StreamHandler};
+use rustls::ServerConfig;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -46,67 +49,117 @@ impl Connected for Connection {
     }
 }
 
-/// Returns the connections, and the future that accepts them until `stop`. The address is in use until that future
-/// has ended.
+/// Returns the gRPC connections, and the future that accepts them until `stop`. The address is in use until that
+/// future has ended. Streams from other nodes go to `handler`.
 pub fn accept(
     listener: Listener,
     credentials: Credentials,
+    handler: StreamHandler,
     stop: CancellationToken,
 ) -> (ReceiverStream<io::Result<Connection>>, impl Future<Output = ()> + Send) {
     let (ready, connections) = mpsc::channel(BACKLOG);
     let accepting = async move {
-        loop {
-            let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
-                () = stop.cancelled() => break,
-            };
-            match accepted {
-                Ok((stream, addr)) => {
-                    gantry_task::spawn(accept_tls(
-                        stream,
-                        addr,
-                        credentials.clone(),
-                        ready.clone(),
-                        stop.clone(),
-                    ));
-                }
-                Err(error) => {
-                    // Probably there are no free descriptors. Others get some time to close theirs.
-                    tracing::warn!(%error, "accepting a connection of another node failed");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
-            }
+        while let Some((stream, addr)) = next(&listener, &stop).await {
+            let (credentials, handler) = (credentials.clone(), Arc::clone(&handler));
+            gantry_task::spawn(accept_tls(stream, addr, credentials, handler, ready.clone(), stop.clone()));
         }
     };
     (ReceiverStream::new(connections), accepting)
+}
+
+/// Accepts only streams, until `stop`. A worker does this at the address that it would have as a manager.
+pub async fn accept_streams(
+    listener: Listener,
+    credentials: Credentials,
+    handler: StreamHandler,
+    stop: CancellationToken,
+) {
+    while let Some((stream, addr)) = next(&listener, &stop).await {
+        gantry_task::spawn(accept_stream(
+            stream,
+            addr.to_string(),
+            credentials.clone(),
+            Arc::clone(&handler),
+        ));
+    }
+}
+
+/// Accepts one stream. `origin` says in the log where the connection comes from.
+pub async fn accept_stream(stream: Stream, origin: String, credentials: Credentials, handler: StreamHandler) {
+    let config = Arc::clone(&credentials.current().stream_server);
+    if let Some((stream, subject)) = handshake(stream, &origin, config, &credentials).await {
+        serve_stream(stream, subject, handler).await;
+    }
+}
+
+async fn next(listener: &Listener, stop: &CancellationToken) -> Option<(Stream, SocketAddr)> {
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            () = stop.cancelled() => return None,
+        };
+        match accepted {
+            Ok(accepted) => return Some(accepted),
+            Err(error) => {
+                // Probably there are no free descriptors. Others get some time to close theirs.
+                tracing::warn!(%error, "accepting a connection of another node failed");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
 }
 
 async fn accept_tls(
     stream: Stream,
     addr: SocketAddr,
     credentials: Credentials,
+    handler: StreamHandler,
     ready: mpsc::Sender<io::Result<Connection>>,
     stop: CancellationToken,
 ) {
-    let handshake = TlsAcceptor::from(credentials.current().server.clone()).accept(stream);
-    let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => return tracing::debug!(%addr, %error, "TLS handshake with another node failed"),
-        Err(_) => return tracing::debug!(%addr, "TLS handshake with another node took too long"),
-    };
+    let (config, origin) = (Arc::clone(&credentials.current().server), addr.to_string());
+    let Some((stream, subject)) = handshake(stream, &origin, config, &credentials).await else { return };
+    if stream.get_ref().1.alpn_protocol() == Some(STREAM_PROTOCOL) {
+        return serve_stream(stream, subject, handler).await;
+    }
+    let stopped = Box::pin(stop.cancelled_owned());
+    drop(ready.send(Ok(Connection { stream, caller: Caller { subject, addr }, stopped })).await);
+}
+
+/// Returns the encrypted connection, and the holder of its certificate if the caller has one.
+async fn handshake(
+    stream: Stream,
+    addr: &str,
+    config: Arc<ServerConfig>,
+    credentials: &Credentials,
+) -> Option<(TlsStream<Stream>, Option<Subject>)> {
+    let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(stream)).await;
+    let stream = accepted
+        .unwrap_or_else(|elapsed| Err(elapsed.into()))
+        .inspect_err(|error| tracing::debug!(%addr, %error, "TLS handshake with another node failed"))
+        .ok()?;
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-    let subject = match certificate.map(|der| Subject::of_der(der)).transpose() {
-        Ok(subject) => subject,
-        Err(error) => return tracing::warn!(%addr, %error, "another node's certificate is unusable"),
-    };
+    let subject = certificate.map(|der| Subject::of_der(der)).transpose();
+    let subject = subject
+        .inspect_err(|error| tracing::warn!(%addr, %error, "another node's certificate is unusable"))
+        .ok()?;
     // Usually each cluster has its own CA. If an operator shares a CA, the organisation still separates the
     // clusters.
     let cluster = &credentials.current().identity.subject.cluster_id;
     if subject.as_ref().is_some_and(|subject| subject.cluster_id != *cluster) {
-        return tracing::warn!(%addr, "a node of another cluster was turned away");
+        tracing::warn!(%addr, "a node of another cluster was turned away");
+        return None;
     }
-    let stopped = Box::pin(stop.cancelled_owned());
-    drop(ready.send(Ok(Connection { stream, caller: Caller { subject, addr }, stopped })).await);
+    Some((stream, subject))
+}
+
+/// Hands a stream to its service. Unlike gRPC, streams have nothing for a caller without a certificate.
+async fn serve_stream(stream: TlsStream<Stream>, subject: Option<Subject>, handler: StreamHandler) {
+    let Some(Subject { node_id, .. }) = subject else { return };
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, NodeStream::accept(stream, node_id.clone())).await {
+        Ok(Ok(stream)) => handler(stream),
+        _ => tracing::debug!(node = %node_id, "another node has opened a stream without naming a service"),
+    }
 }
 
 impl AsyncRead for Connection {

@@ -18,6 +18,12 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The other side is gone, so this one has to end, too.
 struct Disconnected;
 
+/// Returns the name under which a node answers an invitation. It differs for a stream, so that the manager refuses a
+/// release that does not know streams, and would connect the other node to its API.
+pub fn tunnel_name(tunnel: &str, is_stream: bool) -> String {
+    if is_stream { format!("stream/{tunnel}") } else { tunnel.to_owned() }
+}
+
 /// Returns when both directions have ended, or when the other side is gone. An empty message ends one direction.
 pub async fn relay(socket: UnixStream, messages: mpsc::Sender<Payload>, mut incoming: Streaming<Payload>) {
     let (mut reader, mut writer) = socket.into_split();

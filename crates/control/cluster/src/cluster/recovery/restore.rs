@@ -21,6 +21,7 @@ use gantry_planner::{Change, ClusterRecord, Object, ObjectRef, State};
 use gantry_rbac::Policy;
 use gantry_resources::Resource as _;
 use gantry_resources::volume::Volume;
+use gantry_resources::volume_move::VolumeMove;
 use jiff::Timestamp;
 
 /// So many names are told in one sentence.
@@ -56,6 +57,7 @@ impl Cluster {
             ));
         }
         let Source { mut state, name: source, .. } = read(&request, backup, &key).await?;
+        drop_volume_moves(&mut state)?;
         drop(manager.catch_up().await);
         let present = manager.store.newest();
         let mut notes = vec![format!("{source} has {}.", summary(&state))];
@@ -91,6 +93,7 @@ impl Cluster {
         let addresses =
             Addresses::new(&request.listen_addr, &request.advertise_addr, &request.data_path_addr)?;
         let Source { mut state, name: source, is_outdated } = read(&request, backup, &key).await?;
+        drop_volume_moves(&mut state)?;
         let from = request
             .from
             .as_ref()
@@ -211,7 +214,15 @@ fn apply(state: &mut State, changes: &[Change]) -> Result<()> {
         .map_err(|e| Error::from_cause("adapt the backup", &e))
 }
 
-/// Gives an old state the present nodes, volume records and secrets of the cluster. A node that was removed must not be let in again.
+/// Removes the moves of volumes from an old state. Continued, one could delete a copy that is in use again.
+fn drop_volume_moves(old: &mut State) -> Result<()> {
+    let moves = old.resources().of_kind(VolumeMove::KIND).iter();
+    let changes: Vec<Change> =
+        moves.map(|stored| Change::delete(ObjectRef::Resource(stored.raw.key()))).collect();
+    apply(old, &changes)
+}
+
+/// Gives an old state the present nodes, volume records, moves of volumes and secrets of the cluster. A node that was removed must not be let in again.
 fn keep_nodes(old: &mut State, present: &State) -> Result<()> {
     let Some(record) = present.cluster() else { return Ok(()) };
     let gone = old.nodes().iter().filter(|node| present.node(&node.id).is_none());
@@ -225,7 +236,8 @@ fn keep_nodes(old: &mut State, present: &State) -> Result<()> {
     changes.push(Change::force(Object::Cluster(Box::new(record))));
     apply(old, &changes)?;
     // A restore moves no data, so an old record would lead a service to a stale copy.
-    let records = present.resources().of_kind(Volume::KIND).iter().map(|stored| &stored.raw);
+    let kinds = [Volume::KIND, VolumeMove::KIND].map(|kind| present.resources().of_kind(kind));
+    let records = kinds.into_iter().flat_map(Table::iter).map(|stored| &stored.raw);
     let changed = records.filter(|record| old.resources().raw(&record.key()) != Some(*record));
     let changes = changed.flat_map(|record| {
         [Change::delete(ObjectRef::Resource(record.key())), Change::force(record.clone().into())]
@@ -244,7 +256,7 @@ fn differences(old: &State, present: &State) -> Vec<String> {
         .extend(compare("Networks", old.networks(), present.networks(), |it| (&it.network.spec.name, same)));
     sentences.extend(compare("Secrets", old.secrets(), present.secrets(), |it| (&it.spec.name, same)));
     sentences.extend(compare("Configs", old.configs(), present.configs(), |it| (&it.spec.name, same)));
-    for kind in KINDS.iter().filter(|kind| kind.name != Volume::KIND) {
+    for kind in KINDS.iter().filter(|kind| ![Volume::KIND, VolumeMove::KIND].contains(&kind.name)) {
         let [old, present] = [old, present].map(|state| state.resources().of_kind(kind.name));
         let title = format!("Resources of kind {}", kind.name);
         sentences

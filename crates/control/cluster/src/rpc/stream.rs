@@ -1,0 +1,203 @@
+//! Byte streams from one node to a named service on another.
+//!
+//! A stream is a TLS connection between the two nodes, each with its own certificate. It goes directly to the peer's
+//! cluster port if that answers. Otherwise a manager relays it, and sees only ciphertext. After the handshake, the
+//! opener sends the name of the service, preceded by its length in one byte.
+
+use crate::config::RemoteManager;
+use crate::error::{Error, Result};
+use crate::identity::tls::Credentials;
+use crate::proto::Payload;
+use crate::proto::tunnels_client::TunnelsClient;
+use crate::rpc::leader::LeaderClient;
+use crate::rpc::relay::{BACKLOG, relay};
+use crate::rpc::socket::{self, ManagerAddr, Stream};
+use crate::rpc::status::error_of;
+use gantry_model::id::NodeId;
+use parking_lot::Mutex;
+use rustix::net::sockopt;
+use rustls::pki_types::ServerName;
+use std::collections::HashMap;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::net::UnixStream;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_rustls::{TlsConnector, TlsStream};
+use tokio_stream::wrappers::ReceiverStream;
+
+/// How long it may take to open a stream directly, and through one manager.
+const DIRECT_TIMEOUT: Duration = Duration::from_secs(2);
+const RELAY_TIMEOUT: Duration = Duration::from_secs(20);
+/// For how long streams to a node are relayed at once after the direct path has timed out.
+const BLOCKED_FOR: Duration = Duration::from_secs(5 * 60);
+/// An idle direct stream is probed at this interval, and fails after so many probes without an answer.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+const KEEPALIVE_PROBES: u32 = 4;
+
+/// Takes the streams that other nodes open.
+pub type StreamHandler = Arc<dyn Fn(NodeStream) + Send + Sync>;
+
+/// An authenticated and encrypted byte stream between this node and another. Writes are buffered until a flush.
+pub struct NodeStream {
+    tls: Box<TlsStream<Stream>>,
+    peer: NodeId,
+    service: String,
+}
+
+impl NodeStream {
+    /// Returns the node at the other end, as its certificate names it.
+    pub fn peer(&self) -> &NodeId {
+        &self.peer
+    }
+
+    /// Returns the name of the service that the opener has asked for.
+    pub fn service(&self) -> &str {
+        &self.service
+    }
+
+    /// Reads the name of the service from a connection that `peer` has opened.
+    pub(crate) async fn accept(
+        mut tls: tokio_rustls::server::TlsStream<Stream>,
+        peer: NodeId,
+    ) -> io::Result<Self> {
+        keep_alive(tls.get_ref().0)?;
+        let length = tls.read_u8().await?;
+        let mut name = vec![0; usize::from(length)];
+        tls.read_exact(&mut name).await?;
+        let service = String::from_utf8(name).map_err(io::Error::other)?;
+        Ok(Self { tls: Box::new(TlsStream::Server(tls)), peer, service })
+    }
+}
+
+/// Without this, a reader would wait for ever if the path breaks. A relay has the pings of HTTP/2.
+fn keep_alive(stream: &Stream) -> io::Result<()> {
+    if let Stream::Left(tcp) = stream {
+        sockopt::set_socket_keepalive(tcp, true)?;
+        sockopt::set_tcp_keepidle(tcp, KEEPALIVE_INTERVAL)?;
+        sockopt::set_tcp_keepintvl(tcp, KEEPALIVE_INTERVAL)?;
+        sockopt::set_tcp_keepcnt(tcp, KEEPALIVE_PROBES)?;
+    }
+    Ok(())
+}
+
+/// Opens streams to other nodes. Clones share what they learn about blocked paths.
+#[derive(Clone)]
+pub struct StreamDialer {
+    credentials: Credentials,
+    calls: LeaderClient,
+    /// When the direct path to a node last timed out.
+    blocked: Arc<Mutex<HashMap<NodeId, Instant>>>,
+}
+
+impl StreamDialer {
+    /// Creates a dialer that relays through the managers that `calls` knows.
+    pub fn new(credentials: Credentials, calls: LeaderClient) -> Self {
+        Self { credentials, calls, blocked: Arc::default() }
+    }
+
+    /// Opens a stream to a service on `peer`. `addr` is where that node listens, or empty. A peer that does not have the
+    /// service closes the stream.
+    pub async fn open(&self, peer: &NodeId, addr: &str, service: &str) -> Result<NodeStream> {
+        let is_blocked = self.blocked.lock().get(peer).is_some_and(|since| since.elapsed() < BLOCKED_FOR);
+        if !addr.is_empty() && !is_blocked {
+            match timeout(DIRECT_TIMEOUT, self.open_directly(peer, addr, service)).await {
+                Ok(Ok(stream)) => return Ok(stream),
+                Ok(Err(error)) => tracing::debug!(%peer, %error, "open a stream directly"),
+                Err(_) => {
+                    self.blocked.lock().insert(peer.clone(), Instant::now());
+                }
+            }
+        }
+        // Every node that is up reaches the leader.
+        let (leader, mut managers) = (self.calls.leader(), self.calls.managers());
+        managers.sort_by_key(|manager| Some(manager) != leader.as_ref());
+        let mut reason = "no manager is known".to_owned();
+        for manager in managers {
+            match timeout(RELAY_TIMEOUT, self.open_through(&manager, peer, service)).await {
+                Ok(Ok(stream)) => {
+                    tracing::info!(%peer, manager = %manager.addr, "a manager relays a stream to another node");
+                    return Ok(stream);
+                }
+                Ok(Err(error)) => reason = error.message,
+                Err(_) => reason = format!("manager {} does not answer", manager.addr),
+            }
+        }
+        self.blocked.lock().remove(peer);
+        Err(Error::unavailable(format!("reach node {peer}, directly or through a manager: {reason}")))
+    }
+
+    async fn open_directly(&self, peer: &NodeId, addr: &str, service: &str) -> io::Result<NodeStream> {
+        let addr = ManagerAddr::Network(addr.to_owned());
+        let stream = socket::connect(&addr).await?;
+        keep_alive(&stream)?;
+        self.handshake(stream, peer, service).await
+    }
+
+    async fn open_through(
+        &self,
+        manager: &RemoteManager,
+        peer: &NodeId,
+        service: &str,
+    ) -> Result<NodeStream> {
+        // It has a connection of its own, so that it does not delay heartbeats.
+        let mut client = TunnelsClient::new(self.calls.connect(manager).await?);
+        let (near, far) = UnixStream::pair().map_err(|e| Error::from_cause("create a socket", &e))?;
+        let (sender, messages) = mpsc::channel(BACKLOG);
+        let hello = Payload { data: peer.as_str().as_bytes().to_vec() };
+        sender.send(hello).await.map_err(|e| Error::from_cause("name the peer", &e))?;
+        let answer = client.relay(ReceiverStream::new(messages)).await;
+        let incoming = answer.map_err(|status| error_of(&status).0)?.into_inner();
+        gantry_task::spawn(relay(far, sender, incoming));
+        let opened = self.handshake(Stream::Right(near), peer, service).await;
+        opened.map_err(|e| Error::from_cause("TLS handshake", &e))
+    }
+
+    async fn handshake(&self, stream: Stream, peer: &NodeId, service: &str) -> io::Result<NodeStream> {
+        // A node's id is among the DNS names of its certificate.
+        let name = ServerName::try_from(peer.to_string()).map_err(io::Error::other)?;
+        let connector = TlsConnector::from(Arc::clone(&self.credentials.current().stream_client));
+        let length = u8::try_from(service.len()).map_err(io::Error::other)?;
+        let mut tls = connector.connect(name, stream).await?;
+        tls.write_u8(length).await?;
+        tls.write_all(service.as_bytes()).await?;
+        tls.flush().await?;
+        Ok(NodeStream {
+            tls: Box::new(TlsStream::Client(tls)),
+            peer: peer.clone(),
+            service: service.to_owned(),
+        })
+    }
+}
+
+impl AsyncRead for NodeStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.tls).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for NodeStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.tls).poll_write(context, data)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.tls).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.tls).poll_shutdown(context)
+    }
+}
