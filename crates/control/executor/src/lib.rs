@@ -4,7 +4,7 @@
 //! `container` and `files` are pure: they turn a task into a request to the engine. `controller` drives the
 //! container of one task, and finds it by its label after a restart. `hooks` runs programs in it at its start and
 //! end. `describe` makes the node's description. `resident` calls the warm containers of jobs, and `run_logs` keeps the
-//! output of their runs. `handover` brings the state of a program to its successor.
+//! output of their runs. `handover` brings the state of a program to its successor. `volume_moves` sends and receives volumes.
 
 pub mod attachments;
 pub mod certificates;
@@ -26,6 +26,7 @@ mod resident_job;
 mod run_logs;
 mod tcp_sockets;
 mod usage;
+mod volume_moves;
 
 use crate::pull::Puller;
 use controller::{Controller, Images};
@@ -33,7 +34,7 @@ use failure::Failure;
 use futures_util::StreamExt;
 use gantry_cluster::executor::{
     Executor, HttpIngressUpdate, ImageArchive, ImageSource, LogChunk, LogOptions, LogSource, LogStream,
-    TaskContext, TaskController, TaskError, async_trait,
+    MoveClient, NodeStream, TaskContext, TaskController, TaskError, async_trait,
 };
 use gantry_engine::{ContainerView, CreateRequest, Engine, RemoveOptions, StdStream};
 use gantry_model::container::ContainerStatus;
@@ -47,6 +48,7 @@ use gantry_model::overlay::OverlayState;
 use gantry_model::service::{ContainerSpec, ServiceSpec};
 use gantry_model::task::Task;
 use gantry_model::task_volume::Inventory;
+use gantry_model::volume_move::MoveAssignment;
 use gantry_network::Networks;
 use gantry_router::HttpIngress;
 use parking_lot::RwLock;
@@ -56,6 +58,7 @@ use std::time::Instant;
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
+use volume_moves::VolumeMoves;
 
 pub use container::{COMPANION, LABEL_SERVICE_NAME, LABEL_TASK_ID, outline, outline_of_mount, restart_count};
 pub use describe::Description;
@@ -108,6 +111,7 @@ pub struct NodeExecutor {
     clients: mpsc::Sender<UnixStream>,
     /// Cluster networks that this node makes itself.
     own_networks: Arc<RwLock<Vec<Network>>>,
+    volume_moves: VolumeMoves,
 }
 
 impl NodeExecutor {
@@ -122,6 +126,7 @@ impl NodeExecutor {
         clients: mpsc::Sender<UnixStream>,
     ) -> Self {
         Self {
+            volume_moves: VolumeMoves::new(engine.clone(), Arc::clone(&puller)),
             engine,
             networks,
             http_ingress,
@@ -246,6 +251,20 @@ impl Executor for NodeExecutor {
     async fn serve_api(&self, client: UnixStream) {
         // A daemon that stops takes no clients any more. This one sees that its connection ends.
         drop(self.clients.send(client).await);
+    }
+
+    fn serve_stream(&self, stream: NodeStream) {
+        if stream.service() == volume_moves::STREAM_SERVICE {
+            gantry_task::spawn(self.volume_moves.clone().serve(stream));
+        }
+    }
+
+    async fn follow_volume_moves(
+        &self,
+        moves: &[MoveAssignment],
+        client: &MoveClient,
+    ) -> Result<(), TaskError> {
+        self.volume_moves.follow(moves, client).await
     }
 
     async fn retain(&self, tasks: &[TaskId]) {
