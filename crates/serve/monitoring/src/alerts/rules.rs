@@ -44,6 +44,7 @@ const BUILT_IN: &[&str] = &[
     "HttpErrors",
     "VolumeUnavailable",
     "VolumeDuplicated",
+    "VolumeMoveFailed",
     INVALID_RULES_ALERT,
 ];
 /// The rule about the file itself.

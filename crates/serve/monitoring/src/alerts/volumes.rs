@@ -1,30 +1,50 @@
-//! Alerts for services that wait for their data, and for volumes that exist on several nodes.
+//! Alerts for services that wait for their data, for volumes that exist on several nodes, and for moves that have failed.
 
 use super::{Alert, Severity};
 use gantry_model::node::Node;
 use gantry_model::task::{PendingCause, Task};
 use gantry_model::task_volume::inventory_key;
-use gantry_planner::State;
 use gantry_planner::volume::RecordIndex;
+use gantry_model::volume_move::MovePhase;
+use gantry_planner::{State, volume_move};
 use gantry_resources::volume::Volume;
+use gantry_resources::volume_move::VolumeMove;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 /// A node reports a new volume about a second after its task does.
 const PENDING_SECS: u64 = 5;
+/// A move stops its services on purpose, but should not take longer than this.
+const MOVE_PENDING_SECS: u64 = 60;
 
 pub fn evaluate(state: &State) -> Vec<Alert> {
     let waiting = state.unplaced().filter(|task| task.status.pending_cause == Some(PendingCause::Volume));
     let waiting: BTreeMap<&String, &Arc<Task>> = waiting.map(|task| (&task.service_name, task)).collect();
     let unavailable = waiting.into_iter().map(|(service, task)| {
         let reason = &task.status.err;
+        let mut moves = state.resources().all::<VolumeMove>().map(|item| item.status);
+        let is_moving = moves.any(|status| status.phase.holds_tasks() && status.services.contains(service));
         Alert::new("VolumeUnavailable", Severity::Critical, service)
             .since(task.created_at)
             .summary(format!("Service {service} waits for its data: {reason}."))
             .advice("It starts as soon as it can reach its data. To see the nodes of all volumes: `gantry volume ls --cluster`")
-            .after(PENDING_SECS)
+            .after(if is_moving { MOVE_PENDING_SECS } else { PENDING_SECS })
     });
-    unavailable.chain(duplicates(state)).collect()
+    unavailable.chain(duplicates(state)).chain(failed_moves(state)).collect()
+}
+
+fn failed_moves(state: &State) -> impl Iterator<Item = Alert> {
+    let moves = state.resources().all::<VolumeMove>();
+    moves.filter(|item| item.status.phase == MovePhase::Failed && item.metadata.deleted_at.is_none()).map(
+        |item| {
+            let name = &item.metadata.name;
+            Alert::new("VolumeMoveFailed", Severity::Warning, name)
+                .summary(format!("The move of volume {name} has failed: {}.", item.status.message))
+                .advice(format!(
+                    "Fix the cause and move it again, or dismiss this: `gantry volume move --cancel {name}`"
+                ))
+        },
+    )
 }
 
 /// Finds data that has the name of a bound volume, but that no service uses.
@@ -34,7 +54,10 @@ fn duplicates(state: &State) -> Vec<Alert> {
     let (records, mut copies) = (RecordIndex::new(state), BTreeMap::<&str, Vec<&str>>::new());
     for node in state.nodes().sorted() {
         for name in node.volumes.iter().flat_map(|all| all.keys()).filter_map(|key| names.get(key).copied()) {
-            if records.is_copy(node, name) && !is_used_by_global_task(state, node, name) {
+            if records.is_copy(node, name)
+                && !is_used_by_global_task(state, node, name)
+                && volume_move::active(state, name).is_none()
+            {
                 copies.entry(name).or_default().push(&node.description.hostname);
             }
         }
