@@ -1,4 +1,4 @@
-//! Progress of pulls and pushes: bars on a terminal, plain lines elsewhere.
+//! Progress of pulls, pushes and moves: bars on a terminal, plain lines elsewhere.
 
 use crate::client::frames::Documents;
 use crate::error::{Error, Result};
@@ -26,13 +26,7 @@ pub async fn follow(
     show: ProgressOutput,
     mut aux: impl FnMut(&Value),
 ) -> Result<()> {
-    let terminal = match show {
-        ProgressOutput::Stdout => std::io::stdout().is_terminal(),
-        ProgressOutput::Stderr => std::io::stderr().is_terminal(),
-        ProgressOutput::Nothing => false,
-    };
-    let mut view =
-        View { show, bars: terminal.then(MultiProgress::new), by_id: HashMap::new(), told: HashMap::new() };
+    let mut view = View::new(show);
     while let Some(message) = documents.next().await? {
         if let Some(text) = error_of(&message) {
             view.finish();
@@ -54,7 +48,8 @@ pub fn error_of(message: &Value) -> Option<String> {
     text.map(str::to_owned)
 }
 
-struct View {
+/// Shows the progress of some objects, each on its own line.
+pub struct View {
     show: ProgressOutput,
     bars: Option<MultiProgress>,
     by_id: HashMap<String, ProgressBar>,
@@ -62,6 +57,16 @@ struct View {
 }
 
 impl View {
+    /// Creates a view that shows nothing yet.
+    pub fn new(show: ProgressOutput) -> Self {
+        let terminal = match show {
+            ProgressOutput::Stdout => std::io::stdout().is_terminal(),
+            ProgressOutput::Stderr => std::io::stderr().is_terminal(),
+            ProgressOutput::Nothing => false,
+        };
+        Self { show, bars: terminal.then(MultiProgress::new), by_id: HashMap::new(), told: HashMap::new() }
+    }
+
     fn take(&mut self, message: &Value) {
         if self.show == ProgressOutput::Nothing {
             return;
@@ -72,6 +77,11 @@ impl View {
         }
         let total = message.int("progressDetail.total").max(0).unsigned_abs();
         let current = message.int("progressDetail.current").max(0).unsigned_abs();
+        self.step(id, status, current, total);
+    }
+
+    /// Shows the status of an object, with a bar unless `total` is 0 bytes.
+    pub fn step(&mut self, id: &str, status: &str, current: u64, total: u64) {
         if self.bars.is_some() && !id.is_empty() && !is_pull_heading(status) {
             return self.bar(id, status, current, total);
         }
@@ -115,7 +125,8 @@ impl View {
         }
     }
 
-    fn finish(&mut self) {
+    /// Leaves the bars on the screen as they are.
+    pub fn finish(&mut self) {
         for bar in self.by_id.values() {
             bar.abandon();
         }

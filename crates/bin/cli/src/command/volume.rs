@@ -4,6 +4,7 @@ pub mod backup;
 pub mod bind;
 pub mod create;
 pub mod list;
+pub mod mv;
 pub mod restore;
 pub mod rm;
 
@@ -26,6 +27,8 @@ pub enum Volume {
     /// List volumes
     #[command(visible_alias = "list")]
     Ls(list::Arguments),
+    /// Move a volume to another node, with its data and its services
+    Move(mv::Arguments),
     /// Remove unused local volumes
     Prune(prune::WithAll),
     /// Give a volume the files of a backup
@@ -44,6 +47,7 @@ impl Volume {
             Volume::Create(arguments) => create::run(arguments, context).await,
             Volume::Inspect(arguments) => inspect::typed(arguments, inspect::Kind::Volume, context).await,
             Volume::Ls(arguments) => list::run(arguments, context).await,
+            Volume::Move(arguments) => mv::run(arguments, context).await,
             Volume::Prune(arguments) => prune::run(arguments, prune::PruneTarget::Volumes, context).await,
             Volume::Restore(arguments) => restore::run(arguments, context).await,
             Volume::Rm(arguments) => rm::run(arguments, context).await,

@@ -2,6 +2,7 @@
 
 use crate::client::{Call, Query, segment};
 use crate::command::inspect::{Kind, object};
+use crate::command::volume::mv;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
@@ -24,6 +25,9 @@ pub struct Arguments {
     /// Remove a node label if exists
     #[arg(long)]
     label_rm: Vec<String>,
+    /// Before a drain, move the node's volumes and their services to other nodes
+    #[arg(long)]
+    move_volumes: bool,
     /// Role of the node ("worker", "manager")
     #[arg(long)]
     role: Option<String>,
@@ -34,6 +38,12 @@ pub struct Arguments {
 /// Changes a node.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let is_drain = arguments.availability.as_deref() == Some("drain");
+    if arguments.move_volumes {
+        if !is_drain {
+            return Err(Error::invalid("--move-volumes needs --availability drain"));
+        }
+        mv::evacuate(&arguments.node, context).await?;
+    }
     // This is only for a warning, and the user may not be allowed to read tasks.
     let bound = if is_drain {
         bound_services(&arguments.node, context).await.unwrap_or_default()
@@ -48,6 +58,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             arguments.node
         );
         bound.iter().for_each(|service| eprintln!("  {service}"));
+        eprintln!(
+            "To run them elsewhere, repeat the command with --move-volumes, or use `gantry volume move VOLUME NODE`."
+        );
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! `gantry volume ls`
 
+use super::mv;
 use crate::client::{Call, Query};
 use crate::command::resource;
 use crate::context::Context;
@@ -8,6 +9,7 @@ use crate::json::JsonPath;
 use crate::table::{self, List, ListOptions};
 use clap::Args;
 use gantry_api::volume::{VolumeInfo, VolumeList};
+use gantry_model::volume_move::MovePhase;
 use gantry_resources::Resource;
 use gantry_resources::volume::Volume;
 use serde_json::Value;
@@ -44,8 +46,24 @@ async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
     let records = resource::list(Volume::KIND, filters, context).await?;
     let nodes: Value = context.client.get("/nodes").await?;
     let nodes: HashMap<&str, &Value> = nodes.list("").iter().map(|node| (node.text("ID"), node)).collect();
-    let mut list =
-        List::new(&[("VOLUME NAME", "Name"), ("NODE", "Node"), ("NODE STATUS", "NodeStatus")], "Name");
+    let moves = mv::list(context).await?;
+    let describe_move = |record: &str| match moves.iter().find(|(_, status)| status.is_moving(record)) {
+        Some((_, status)) => {
+            let id = status.target.as_str();
+            format!(
+                "{}, to {}",
+                status.phase,
+                nodes.get(id).map_or(id, |node| node.text("Description.Hostname"))
+            )
+        }
+        None if moves.iter().any(|(name, status)| name == record && status.phase == MovePhase::Failed) => {
+            MovePhase::Failed.to_string()
+        }
+        None => String::new(),
+    };
+    let columns =
+        [("VOLUME NAME", "Name"), ("NODE", "Node"), ("NODE STATUS", "NodeStatus"), ("MOVE", "Move")];
+    let mut list = List::new(&columns, "Name");
     for record in records {
         let id = record.spec.text("NodeID");
         let (node, status) = nodes.get(id).map_or((id, "removed"), |node| {
@@ -59,6 +77,7 @@ async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
             ("Name", record.metadata.name.clone()),
             ("Node", node.to_owned()),
             ("NodeStatus", status.to_owned()),
+            ("Move", describe_move(&record.metadata.name)),
         ]);
     }
     Ok(list)

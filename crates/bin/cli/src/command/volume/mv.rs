@@ -1,0 +1,195 @@
+//! `gantry volume move`
+
+use crate::command::inspect::{Kind, object};
+use crate::command::resource;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::json::JsonPath;
+use crate::progress::{ProgressOutput, View};
+use crate::table;
+use clap::Args;
+use gantry_endpoints::resources::{InspectResource, PutResource, RemoveResource};
+use gantry_model::volume_move::MovePhase;
+use gantry_resources::volume::Volume;
+use gantry_resources::volume_move::{VolumeMove, VolumeMoveStatus};
+use gantry_resources::{RawResource, Resource};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the daemon or the leader may be away while the command waits.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the leader may take to undo a move.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Arguments.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Cancel the volume's move, or dismiss one that has failed
+    #[arg(long, conflicts_with_all = ["detach", "node"])]
+    cancel: bool,
+    /// Exit immediately instead of waiting for the move
+    #[arg(short, long)]
+    detach: bool,
+    /// The volume, as `gantry volume ls --cluster` names it
+    volume: String,
+    /// The node. Without one, Gantry chooses a node that can run the volume's services
+    node: Option<String>,
+}
+
+/// Moves a volume and its services to another node, or cancels that.
+pub async fn run(Arguments { cancel, detach, volume, node }: Arguments, context: &Context) -> Result<()> {
+    if cancel {
+        return cancel_move(&volume, context).await;
+    }
+    let target = match &node {
+        Some(node) => object(Kind::Node, node, false, context).await?.text("ID").to_owned(),
+        None => String::new(),
+    };
+    start(&volume, &target, context).await?;
+    if detach {
+        table::line(&volume);
+        return Ok(());
+    }
+    follow(&volume, context).await
+}
+
+/// Moves all volumes off a node, one group after the other. Fails unless all have left.
+pub async fn evacuate(node: &str, context: &Context) -> Result<()> {
+    let found = object(Kind::Node, node, false, context).await?;
+    let mut tried = BTreeSet::new();
+    loop {
+        let mut records = resource::list(Volume::KIND, &[], context).await?;
+        records.retain(|it| it.spec.text("NodeID") == found.text("ID") && !it.spec.flag("Provisional"));
+        let left: Vec<String> = records.into_iter().map(|record| record.metadata.name).collect();
+        if left.is_empty() {
+            return Ok(());
+        }
+        let Some(volume) = left.iter().find(|volume| !tried.contains(*volume)) else {
+            return Err(Error::invalid(format!(
+                "node {node} was not drained, because these volumes are still on it: {}. To drain it anyway, leave out --move-volumes",
+                left.join(", ")
+            )));
+        };
+        tried.insert(volume.clone());
+        // A volume that cannot move by itself may still move with a later one.
+        match start(volume, "", context).await {
+            Ok(()) => follow(volume, context)
+                .await
+                .map_err(|error| error.about(&format!("node {node} was not drained")))?,
+            Err(error) => eprintln!("{}", error.sentence()),
+        }
+    }
+}
+
+/// Returns all moves, each with its name.
+pub async fn list(context: &Context) -> Result<Vec<(String, VolumeMoveStatus)>> {
+    let moves = resource::list(VolumeMove::KIND, &[], context).await?;
+    moves.into_iter().map(|it| Ok((it.metadata.name.clone(), status(it)?))).collect()
+}
+
+fn status(resource: RawResource) -> Result<VolumeMoveStatus> {
+    let operation = format!("read the move of volume {}", resource.metadata.name);
+    serde_json::from_value(resource.status).map_err(|source| Error::Answer { operation, source })
+}
+
+async fn inspect(name: &str, context: &Context) -> Result<VolumeMoveStatus> {
+    status(
+        context.client.call(InspectResource { kind: VolumeMove::KIND.into(), name: name.to_owned() }).await?,
+    )
+}
+
+async fn start(volume: &str, target: &str, context: &Context) -> Result<()> {
+    let body = RawResource::new(VolumeMove::KIND, volume, &json!({"NodeID": target}));
+    context.client.call(PutResource { kind: VolumeMove::KIND.into(), name: volume.to_owned(), body }).await?;
+    Ok(())
+}
+
+async fn hostname(id: &str, context: &Context) -> String {
+    let node = object(Kind::Node, id, false, context).await;
+    node.map_or_else(|_| id.to_owned(), |node| node.text("Description.Hostname").to_owned())
+}
+
+/// Reads a move. It goes on while the managers elect a leader, or the daemon restarts.
+async fn poll(volume: &str, context: &Context) -> Result<VolumeMoveStatus> {
+    let begun = Instant::now();
+    loop {
+        match inspect(volume, context).await {
+            Err(error) if error.is_not_found() => {
+                return Err(Error::invalid(format!("the move of volume {volume} was cancelled")));
+            }
+            Err(Error::Connect { .. } | Error::Http { .. } | Error::Daemon { status: 500.., .. })
+                if begun.elapsed() < OUTAGE_TIMEOUT => {}
+            other => return other,
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Shows a move until it ends. Succeeds only if its services run on the target.
+async fn follow(volume: &str, context: &Context) -> Result<()> {
+    let mut status = poll(volume, context).await?;
+    let (source, target) =
+        (hostname(status.source.as_str(), context).await, hostname(status.target.as_str(), context).await);
+    table::line(&format!("Moving {} from {source} to {target}", status.records.join(", ")));
+    if !status.services.is_empty() {
+        table::line(&format!("These services restart there: {}", status.services.join(", ")));
+    }
+    let mut view = View::new(ProgressOutput::Stdout);
+    loop {
+        view.step(volume, describe(status.phase), status.copied_bytes, status.total_bytes);
+        if !status.phase.is_active() {
+            break;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        status = poll(volume, context).await?;
+    }
+    view.finish();
+    if status.phase != MovePhase::Succeeded {
+        return Err(Error::Stream(format!("move volume {volume} to node {target}: {}", status.message)));
+    }
+    if !status.message.is_empty() {
+        eprintln!("WARNING: {}", status.message);
+    }
+    Ok(())
+}
+
+fn describe(phase: MovePhase) -> &'static str {
+    match phase {
+        MovePhase::New | MovePhase::Copying => "Copying",
+        MovePhase::Stopping => "Stopping the services",
+        MovePhase::Syncing => "Copying the rest",
+        MovePhase::Publishing | MovePhase::Starting => "Starting the services",
+        MovePhase::Cleaning => "Removing the old copy",
+        MovePhase::Succeeded => "Moved",
+        MovePhase::Failed => "Failed",
+    }
+}
+
+async fn cancel_move(volume: &str, context: &Context) -> Result<()> {
+    // The move may be named after another of its volumes.
+    let moves = list(context).await?;
+    let name =
+        moves.iter().find(|(_, status)| status.is_moving(volume)).map_or(volume, |(name, _)| name.as_str());
+    if matches!(inspect(name, context).await?.phase, MovePhase::Starting | MovePhase::Cleaning) {
+        return Err(Error::invalid(format!(
+            "cancel the move of volume {volume}: its services already use the new node. Move it back afterwards"
+        )));
+    }
+    context.client.call(RemoveResource { kind: VolumeMove::KIND.into(), name: name.to_owned() }).await?;
+    let begun = Instant::now();
+    while begun.elapsed() < CANCEL_TIMEOUT {
+        match inspect(name, context).await {
+            Ok(status) if status.phase.is_active() => tokio::time::sleep(POLL_INTERVAL).await,
+            Err(error) if !error.is_not_found() => return Err(error),
+            _ => {
+                table::line(volume);
+                return Ok(());
+            }
+        }
+    }
+    Err(Error::invalid(format!(
+        "the move of volume {volume} has not ended yet: the new node may have the only copy. See `gantry volume ls --cluster`"
+    )))
+}
