@@ -29,6 +29,7 @@ pub mod services;
 pub mod starts;
 pub mod status;
 pub mod syslog;
+pub mod volume_move;
 
 use std::time::{Duration, Instant};
 

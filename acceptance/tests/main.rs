@@ -33,6 +33,7 @@ mod stores;
 mod teams;
 mod upgrade;
 mod vm;
+mod volume_moves;
 mod volumes;
 
 fn main() -> std::process::ExitCode {
@@ -45,6 +46,7 @@ fn main() -> std::process::ExitCode {
     cluster_faults::register(&mut suite);
     gc::register(&mut suite);
     volumes::register(&mut suite);
+    volume_moves::register(&mut suite);
     engines::register(&mut suite);
     everyday::register(&mut suite);
     http_ingress::register(&mut suite);

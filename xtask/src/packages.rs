@@ -100,6 +100,7 @@ pub const FOR_BENCHMARKS: &[Package] = &[
     Package { name: "mmdebstrap", shown_by: &["/usr/bin/mmdebstrap"] },
     Package { name: "iperf3", shown_by: &["/usr/bin/iperf3"] },
     Package { name: "nginx-light", shown_by: &["/usr/sbin/nginx"] },
+    Package { name: "rsync", shown_by: &["/usr/bin/rsync"] },
     Package { name: "wrk", shown_by: &["/usr/bin/wrk"] },
 ];
 

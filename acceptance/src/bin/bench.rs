@@ -4,7 +4,7 @@
 use acceptance::bench::{
     applications, autoscaling, build, burst, docker_comparison, engine, functions, handover, hundred_nodes,
     images, jobs, memory, network, plugins, previous_build, qos_classes, rbac, rootless, router, runtime, s3,
-    services, starts, status, syslog,
+    services, starts, status, syslog, volume_move,
 };
 use std::process::ExitCode;
 
@@ -30,13 +30,14 @@ const ALL: &[Bench] = &[
     ("services", services::run),
     ("hundred-nodes", hundred_nodes::run),
     ("burst", burst::run),
-    ("starts", many_starts),
+    ("starts", || starts::run(count(starts::DEFAULT_COUNT)?)),
     ("docker", docker_comparison::run),
     ("syslog", syslog::run),
     ("plugins", plugins::run),
     ("s3", s3::run),
     ("rbac", rbac::run),
     ("status", status::run),
+    ("volume-move", || volume_move::run(count(volume_move::DEFAULT_MEBIBYTES)?)),
 ];
 
 /// These run only if they are named: parts of other benchmarks, and those that need an older build or many minutes.
@@ -50,18 +51,12 @@ const OPT_IN: &[Bench] = &[
     ("s3-pushes", s3::pushes),
 ];
 
-/// Uses `--count N`, or the default of the benchmark.
-fn many_starts() -> Result<(), String> {
+/// Returns the value of `--count`, or the default of the benchmark.
+fn count(default: usize) -> Result<usize, String> {
     let args: Vec<String> = std::env::args().collect();
-    let given = args.iter().position(|a| a == "--count").map(|at| args.get(at + 1).map(String::as_str));
-    let count = match given {
-        None => starts::DEFAULT_COUNT,
-        Some(text) => {
-            let text = text.unwrap_or_default();
-            text.parse().map_err(|_| format!("--count {text:?} is no number"))?
-        }
-    };
-    starts::run(count)
+    let Some(at) = args.iter().position(|a| a == "--count") else { return Ok(default) };
+    let text = args.get(at + 1).map_or("", String::as_str);
+    text.parse().map_err(|_| format!("--count {text:?} is no number"))
 }
 
 fn main() -> ExitCode {
