@@ -21,9 +21,9 @@ use gantry_model::time::Time;
 use gantry_resources::application::LABEL_STACK;
 use gantry_resources::release::Release;
 use gantry_resources::volume::Volume;
+use gantry_resources::volume_move::VolumeMove;
 use jiff::Timestamp;
 use serde::{Serialize, Serializer};
-use gantry_resources::volume_move::VolumeMove;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 use std::sync::Arc;
@@ -43,6 +43,8 @@ pub enum User {
     Job(String),
     /// The previous spec of the service with this name.
     Rollback(String),
+    /// The move of the volume with this name.
+    Move(String),
     /// A service of a retained release.
     Release {
         /// The name of the release.
@@ -55,19 +57,20 @@ pub enum User {
 }
 
 impl User {
-    /// Returns the name of the service or job.
+    /// Returns the name of the service, job or move.
     pub fn service(&self) -> &str {
         match self {
             Self::Service(service)
             | Self::Job(service)
             | Self::Rollback(service)
+            | Self::Move(service)
             | Self::Release { service, .. } => service,
         }
     }
 
     /// Whether it needs the object as it is now, and not only after a rollback.
     pub fn is_current(&self) -> bool {
-        matches!(self, Self::Service(_) | Self::Job(_))
+        matches!(self, Self::Service(_) | Self::Job(_) | Self::Move(_))
     }
 
     /// Whether it prevents the removal of a network, secret or config, which cannot be forced.
@@ -76,7 +79,7 @@ impl User {
     /// does a release of an application without services: `docker stack rm` removes those first, and knows no releases.
     pub fn prevents_removal(&self, state: &State) -> bool {
         match self {
-            Self::Service(_) | Self::Job(_) => true,
+            Self::Service(_) | Self::Job(_) | Self::Move(_) => true,
             Self::Rollback(_) => false,
             Self::Release { application, .. } => state.services_of_stack(application).next().is_some(),
         }
@@ -88,6 +91,7 @@ impl fmt::Display for User {
         let kind = match self {
             Self::Service(_) => "service",
             Self::Job(_) => "job",
+            Self::Move(_) => "the move of volume",
             Self::Rollback(_) => "a rollback of",
             Self::Release { .. } => "a release of",
         };
@@ -313,7 +317,7 @@ pub fn volumes(state: &State, node: &NodeId, names: &BTreeSet<String>, scope: Sc
     }
     for item in state.resources().all::<VolumeMove>() {
         for name in item.status.volumes_on(node).filter(|name| names.contains(*name)) {
-            found.insert(name.clone(), format!("the move of volume {}", item.metadata.name));
+            found.insert(name.clone(), User::Move(item.metadata.name.clone()));
         }
     }
     found

@@ -102,6 +102,11 @@ fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
     let Some(record) = state.resources().get::<Volume>(name) else {
         return refuse("no service has used a volume of this name. See `gantry volume ls --cluster`");
     };
+    if Volume::host_path(name).is_some() {
+        return refuse(
+            "it is a host path. Stop its services, copy it, name the new node in deploy.placement.constraints, and run `gantry up`",
+        );
+    }
     let is_ready = |node: &&Arc<Node>| node.status.state == NodeState::Ready;
     let Some(source) = state.node(&record.spec.node_id).filter(is_ready) else {
         return refuse(format!(

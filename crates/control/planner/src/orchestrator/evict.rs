@@ -13,6 +13,7 @@ pub fn evict(draft: &mut Draft<'_>, task: &Task) {
     if let Some(service) = draft.state.service(&task.service_id).cloned()
         && slot.is_some()
         && task.slot != 0
+        && !task.is_stopped_by_user()
     {
         fill(draft, &service, &key, slot, Start::AfterOthers);
     }

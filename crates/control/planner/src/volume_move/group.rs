@@ -75,6 +75,8 @@ impl Group {
     /// Returns the group that some of a node's records belong to.
     pub fn collect(state: &State, source: &Node, seed: &[String]) -> Self {
         let here = state.resources().all::<Volume>().filter(|record| record.spec.node_id == source.id);
+        // A host path stays, so `check_target` refuses the services that need it.
+        let here = here.filter(|record| Volume::host_path(&record.metadata.name).is_none());
         let here: BTreeSet<String> = here.map(|record| record.metadata.name.clone()).collect();
         let mut rest: Vec<(Task, Vec<String>)> = Vec::new();
         for service in state.services().iter().filter(|service| !service.spec.mode.is_by_node()) {
@@ -132,7 +134,11 @@ impl Group {
                 Ok(Some(data)) if data.node.id != target.id => {
                     return cannot_run(
                         task,
-                        format!("{} is on node {}", data.volume, data.node.description.hostname),
+                        format!(
+                            "{} is on node {}",
+                            Volume::describe(&data.volume),
+                            data.node.description.hostname
+                        ),
                     );
                 }
                 Ok(_) => {}

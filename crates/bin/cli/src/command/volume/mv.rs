@@ -62,6 +62,8 @@ pub async fn evacuate(node: &str, context: &Context) -> Result<()> {
     loop {
         let mut records = resource::list(Volume::KIND, &[], context).await?;
         records.retain(|it| it.spec.text("NodeID") == found.text("ID") && !it.spec.flag("Provisional"));
+        // Host paths cannot move. The drain lists their services.
+        records.retain(|it| Volume::host_path(&it.metadata.name).is_none());
         let left: Vec<String> = records.into_iter().map(|record| record.metadata.name).collect();
         if left.is_empty() {
             return Ok(());
