@@ -1,6 +1,8 @@
 //! Services keep their data: they stay with their volumes, only one container writes at a time, and nothing that they
 //! need is pruned. The planner's simulation (`volumes::model`) tries far more sequences without real nodes.
 
+mod model;
+
 use crate::applications::Fixture;
 use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::nodes::Nodes;
@@ -33,6 +35,7 @@ const CLUSTER_APPLICATION_CASES: &[Case<Fixture>] = &[
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
     suite.add("volumes", three_nodes, &[CLUSTER_CASES]);
+    suite.add("volumes::model", || Fixture::new(3), &[model::CASES]);
     suite.add("volumes", || Fixture::new(1), &[APPLICATION_CASES]);
     suite.add("volumes", || Fixture::new(3), &[CLUSTER_APPLICATION_CASES]);
 }

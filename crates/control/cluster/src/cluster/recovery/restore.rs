@@ -235,14 +235,7 @@ fn keep_nodes(old: &mut State, present: &State) -> Result<()> {
     record.cluster.feature_version = record.cluster.feature_version.max(old.feature_version());
     changes.push(Change::force(Object::Cluster(Box::new(record))));
     apply(old, &changes)?;
-    // A restore moves no data, so an old record would lead a service to a stale copy.
-    let kinds = [Volume::KIND, VolumeMove::KIND].map(|kind| present.resources().of_kind(kind));
-    let records = kinds.into_iter().flat_map(Table::iter).map(|stored| &stored.raw);
-    let changed = records.filter(|record| old.resources().raw(&record.key()) != Some(*record));
-    let changes = changed.flat_map(|record| {
-        [Change::delete(ObjectRef::Resource(record.key())), Change::force(record.clone().into())]
-    });
-    let changes = gantry_planner::upgrade::encode(old, changes.collect());
+    let changes = gantry_planner::volume::keep_records(old, present);
     apply(old, &changes)
 }
 

@@ -1,89 +1,105 @@
 //! A model-based test: random sequences of user operations and faults, on nodes with simulated disks.
 //!
-//! Every running container appends a row to each of its volumes once a second. The test checks that a container finds
-//! all rows that its slot has written, that two containers never write to one volume, and that a service which does not
-//! run at the end says why. `GANTRY_SEQUENCES=10000` runs more sequences.
+//! Every running container appends a row to each of its volumes once a second. The test checks that
+//!
+//! - a container finds all rows that its slot has written,
+//! - two containers never write to one volume,
+//! - an old version writes after a newer one only if a user has asked for it,
+//! - a container that a user has stopped gets no successor,
+//! - a service that waits says why, and all run once the faults are repaired.
+//!
+//! A feature that can affect data adds an [`Operation`]. `GANTRY_SEQUENCES=10000` runs more sequences.
 
-use super::{start_first, with_volumes};
+mod machine;
+mod operations;
+
 use crate::simulation::Rng;
-use crate::world::{World, node, replicated, set_image};
-use gantry_model::id::{NodeId, ServiceId, TaskId};
+use crate::world::{World, node};
+use gantry_model::id::NodeId;
 use gantry_model::node::{Availability, NodeState};
-use gantry_model::service::{ServiceMode, ServiceSpec};
-use gantry_model::task::{Goal, PendingCause, Task, TaskContainerStatus, TaskState, TaskStatus, TaskVolume};
-use gantry_model::task_volume::{Inventory, LocalVolume, inventory_key};
-use gantry_planner::usage::{self, Scope};
-use gantry_planner::{Change, Planner};
+use gantry_model::service::{Service, ServiceSpec};
+use gantry_model::task::{PendingCause, Task};
+use gantry_planner::State;
+use gantry_planner::application::Deployer;
+use gantry_planner::status::serves;
 use jiff::SignedDuration;
+use machine::Machine;
+use operations::Operation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const NODES: usize = 3;
 const OPERATIONS: usize = 25;
-/// Images whose name begins with this declare `VOLUME /image`.
-const WITH_VOLUME: &str = "store";
 
-/// A volume on a disk.
-#[derive(Clone)]
-struct Directory {
-    id: String,
-    rows: u64,
-}
-
-struct Container {
-    state: TaskState,
-    /// Seconds until it has stopped, once it is told to.
-    grace: u8,
-    volumes: Vec<TaskVolume>,
-}
-
-#[derive(Default)]
-struct Machine {
-    disk: BTreeMap<String, Directory>,
-    /// What a disk that is not mounted holds.
-    unmounted: Option<BTreeMap<String, Directory>>,
-    containers: BTreeMap<TaskId, Container>,
-    is_cut_off: bool,
-}
+/// The services, as indexes into [`Model::names`]. The first two are the application.
+const DATABASE: usize = 0;
+const BIND_MOUNT: usize = 1;
+const PER_SLOT: usize = 2;
+const IMAGE_VOLUME: usize = 3;
+const STATELESS: usize = 4;
 
 struct Model {
     world: World,
+    deployer: Deployer,
     rng: Rng,
     machines: BTreeMap<NodeId, Machine>,
-    /// The rows that were acknowledged, by volume.
+    /// The rows that were acknowledged, by volume or host path.
     acknowledged: BTreeMap<String, u64>,
-    /// The services with a named volume, with one for each slot, and with an image's; and a stateless one.
-    services: [ServiceId; 4],
-    /// Makes names and ids unique.
+    /// The current names of the services.
+    names: [String; 5],
+    /// The specs of each `up` since the last `down`.
+    releases: Vec<[ServiceSpec; 2]>,
+    /// A backup of the store, with the names and releases of that time.
+    backup: Option<(State, [String; 5], Vec<[ServiceSpec; 2]>)>,
+    /// A user has asked to go back from the versions up to this one.
+    reverted: u64,
+    /// The services that must not run, because a user has stopped their container.
+    stopped_by_user: BTreeSet<String>,
+    /// Makes names, versions and ids unique.
     counter: u64,
     log: Vec<String>,
 }
 
 impl Model {
     fn new(seed: u64) -> Self {
-        let mut world = World::new(NODES);
-        let mut image = replicated("image", 1);
-        set_image(&mut image, WITH_VOLUME);
-        let specs = [
-            with_volumes("db", 1, &["data"]),
-            with_volumes("slots", 2, &["slot-{{.Task.Slot}}"]),
-            image,
-            replicated("web", 2),
-        ];
-        let services = specs.map(|spec| world.create(spec));
-        let machines = (1..=NODES).map(|number| (node(number), Machine::default())).collect();
-        let log = vec![format!("seed {seed}")];
-        Self { world, rng: Rng(seed), machines, acknowledged: BTreeMap::new(), services, counter: 0, log }
+        let mut model = Self {
+            world: World::new(NODES),
+            deployer: Deployer::default(),
+            rng: Rng(seed),
+            machines: (1..=NODES).map(|number| (node(number), Machine::default())).collect(),
+            acknowledged: BTreeMap::new(),
+            names: ["db", "files", "slots", "image", "web"].map(str::to_owned),
+            releases: Vec::new(),
+            backup: None,
+            reverted: 0,
+            stopped_by_user: BTreeSet::new(),
+            counter: 0,
+            log: vec![format!("seed {seed}")],
+        };
+        model.create_services();
+        model
     }
 
     fn fail(&self, what: &str) -> ! {
         panic!("{what}\n{}\n{}", self.log.join("; "), self.world.table());
     }
 
+    fn pick(&mut self, count: usize) -> usize {
+        usize::try_from(self.rng.roll(count as u64)).expect("a small number")
+    }
+
+    fn service(&self, index: usize) -> Option<Arc<Service>> {
+        self.world.state.service_named(&self.names[index]).cloned()
+    }
+
+    /// Runs the leader's controllers until they have nothing left to do.
     fn plan(&mut self) {
-        for _ in 0..20 {
+        for _ in 0..40 {
             let world = &mut self.world;
-            let changes = world.planner.plan(&world.state, world.now, &mut world.ids).changes;
+            let mut changes = world.planner.plan(&world.state, world.now, &mut world.ids).changes;
+            if changes.is_empty() {
+                changes = self.deployer.plan(&world.state, world.now, &mut world.ids).changes;
+            }
             if changes.is_empty() {
                 return;
             }
@@ -98,6 +114,7 @@ impl Model {
             for number in 1..=NODES {
                 if !self.machines[&node(number)].is_cut_off {
                     self.follow_assignment(&node(number));
+                    self.follow_moves(&node(number));
                     // An inventory may arrive after the task that needed it.
                     if self.rng.roll(2) == 0 {
                         self.report_inventory(number);
@@ -110,218 +127,30 @@ impl Model {
         self.plan();
     }
 
-    fn report_inventory(&mut self, number: usize) {
-        let disk = self.machines[&node(number)].disk.iter();
-        let volumes: Inventory =
-            disk.map(|(name, it)| (inventory_key(name), LocalVolume::Data(it.id.clone()))).collect();
-        if self.world.state.node(&node(number)).is_some_and(|node| node.volumes.as_deref() != Some(&volumes))
-        {
-            self.world.change_node(number, |node| node.volumes = Some(volumes.into()));
-        }
-    }
-
-    /// Does one step for each task, as the agent and the executor would.
-    fn follow_assignment(&mut self, node: &NodeId) {
-        let tasks: Vec<Arc<Task>> = self.world.state.tasks_of_node(node).cloned().collect();
-        let machine = self.machines.get_mut(node).expect("a machine");
-        machine.containers.retain(|id, _| tasks.iter().any(|task| task.id == *id));
-        let is_stopping =
-            |task: &&Arc<Task>| task.desired_state > TaskState::Complete && !task.status.state.is_terminal();
-        let stopping: Vec<&Arc<Task>> = tasks.iter().filter(is_stopping).collect();
-        let mut reports = Vec::new();
-        for task in tasks.iter().filter(|task| !task.status.state.is_terminal()) {
-            let new = || Container { state: TaskState::Assigned, grace: 4, volumes: Vec::new() };
-            let container = machine.containers.entry(task.id.clone()).or_insert_with(new);
-            let is_missing = |it: &TaskVolume| {
-                !it.id.is_empty() && machine.disk.get(&it.name).is_none_or(|found| found.id != it.id)
-            };
-            container.state = match (container.state, Goal::from_desired_state(task.desired_state)) {
-                (state, _) if state.is_terminal() => state,
-                (TaskState::Running, Goal::Stop | Goal::Remove) if container.grace > 0 => {
-                    container.grace -= 1;
-                    TaskState::Running
-                }
-                (_, Goal::Stop | Goal::Remove) => TaskState::Shutdown,
-                (TaskState::Assigned, _) if task.volumes.iter().any(is_missing) => TaskState::Rejected,
-                (TaskState::Assigned, _) => {
-                    for mut volume in mounted(task) {
-                        self.counter += 1;
-                        let empty = Directory { id: self.counter.to_string(), rows: 0 };
-                        volume.id.clone_from(&machine.disk.entry(volume.name.clone()).or_insert(empty).id);
-                        container.volumes.push(volume);
-                    }
-                    TaskState::Ready
-                }
-                (TaskState::Ready, Goal::Prepare) => TaskState::Ready,
-                (TaskState::Ready, _) if stopping.iter().any(|other| task.waits_for(other)) => {
-                    TaskState::Ready
-                }
-                _ => TaskState::Running,
-            };
-            if container.state != task.status.state {
-                let container_status =
-                    Some(TaskContainerStatus { volumes: container.volumes.clone(), ..Default::default() });
-                let status = TaskStatus { state: container.state, container_status, ..TaskStatus::default() };
-                reports.push(Change::Status { task: task.id.clone(), status });
-            }
-        }
-        if !reports.is_empty() {
-            self.world.apply(&reports);
-        }
-    }
-
     /// Containers write whether their node reaches the managers or not.
     fn write(&mut self, node: &NodeId) {
-        let running = self.machines[node].containers.values().filter(|it| it.state == TaskState::Running);
-        let names: Vec<String> = running.flat_map(|it| &it.volumes).map(|it| it.name.clone()).collect();
-        if names.iter().collect::<BTreeSet<_>>().len() < names.len() {
-            self.fail(&format!("two containers write to one of {names:?} on {node}"));
+        let writes = self.machines.get_mut(node).expect("a machine").run_containers();
+        if writes.iter().map(|(_, name)| name).collect::<BTreeSet<_>>().len() < writes.len() {
+            self.fail(&format!("two containers write to one volume on {node}"));
         }
-        for name in names {
+        for (task, name) in writes {
             let acknowledged = self.acknowledged.get(&name).copied().unwrap_or(0);
-            let rows = self.machines[node].disk.get(&name).map(|directory| directory.rows);
-            if rows != Some(acknowledged) {
-                self.fail(&format!("volume {name} on {node} has {rows:?} of {acknowledged} rows"));
+            let (found, version) = (self.machines[node].directory(&name), machine::version(&task));
+            if found.rows != acknowledged {
+                self.fail(&format!("{name} on {node} has {} of {acknowledged} rows", found.rows));
             }
-            self.machines.get_mut(node).and_then(|it| it.disk.get_mut(&name)).expect("the volume").rows += 1;
+            if version < found.version && found.version > self.reverted {
+                self.fail(&format!(
+                    "version {version} runs on {name}, which version {} has written",
+                    found.version
+                ));
+            }
+            if self.stopped_by_user.contains(&task.service_name) {
+                self.fail(&format!("{} runs although a user has stopped it", task.service_name));
+            }
+            self.machines.get_mut(node).expect("a machine").append(&name, version);
             self.acknowledged.insert(name, acknowledged + 1);
         }
-    }
-
-    fn pick(&mut self, count: usize) -> usize {
-        usize::try_from(self.rng.roll(count as u64)).expect("a small number")
-    }
-
-    fn machine(&mut self, number: usize) -> &mut Machine {
-        self.machines.get_mut(&node(number)).expect("a machine")
-    }
-
-    fn set_link(&mut self, number: usize, is_up: bool) {
-        self.machine(number).is_cut_off = !is_up;
-        self.world.change_node(number, |node| {
-            node.status.state = if is_up { NodeState::Ready } else { NodeState::Down }
-        });
-    }
-
-    fn kill_containers(&mut self, number: usize) {
-        let containers = self.machine(number).containers.values_mut();
-        containers.filter(|it| !it.state.is_terminal()).for_each(|it| it.state = TaskState::Failed);
-    }
-
-    fn mount_disk(&mut self, number: usize) {
-        if let Some(disk) = self.machine(number).unmounted.take() {
-            self.kill_containers(number);
-            self.machine(number).disk.extend(disk);
-        }
-    }
-
-    fn scale(&mut self, index: usize, replicas: u64) {
-        self.world
-            .update(&self.services[index].clone(), |spec| spec.mode = ServiceMode::Replicated { replicas });
-    }
-
-    fn prune(&mut self, number: usize) {
-        let machine = &self.machines[&node(number)];
-        let is_unused = |name: &&String| {
-            !machine.containers.values().flat_map(|it| &it.volumes).any(|it| it.name == **name)
-        };
-        let names =
-            machine.disk.keys().filter(|name| !machine.is_cut_off && is_unused(name)).cloned().collect();
-        let (changes, users) = usage::release_volumes(&self.world.state, &node(number), &names, Scope::All);
-        self.world.apply(&changes);
-        self.machine(number).disk.retain(|name, _| !names.contains(name) || users.contains_key(name));
-    }
-
-    fn operate(&mut self) {
-        let (index, number) = (self.pick(4), self.pick(NODES) + 1);
-        let service = self.services[index].clone();
-        self.counter += 1;
-        let unique = self.counter;
-        let done = match self.rng.roll(14) {
-            0 => {
-                self.world.update(&service, |spec| spec.task_template.force_update += 1);
-                "update"
-            }
-            1 => {
-                self.world.update(&service, |spec| {
-                    start_first(spec);
-                    spec.task_template.force_update += 1;
-                });
-                "start-first update"
-            }
-            2 => {
-                self.scale(index, 0);
-                "stop"
-            }
-            3 => {
-                let replicas = if index == 0 { 1 } else { self.rng.roll(3) + 1 };
-                self.scale(index, replicas);
-                "scale"
-            }
-            4 if index < 2 => {
-                let spec =
-                    ServiceSpec { name: format!("renamed{unique}"), ..self.world.service(&service).spec };
-                self.world.remove(&service);
-                self.services[index] = self.world.create(spec);
-                "rename"
-            }
-            5 => {
-                self.prune(number);
-                "prune"
-            }
-            6 => {
-                self.world.change_node(number, |node| node.spec.availability = Availability::Drain);
-                "drain"
-            }
-            7 => {
-                self.set_link(number, false);
-                "partition"
-            }
-            8 => {
-                self.kill_containers(number);
-                "kill"
-            }
-            9 => {
-                self.set_link(number, false);
-                self.kill_containers(number);
-                "power loss"
-            }
-            // An id protects a volume once the managers have it.
-            10 if self.machines[&node(number)].unmounted.is_none() && self.are_ids_known(number) => {
-                self.kill_containers(number);
-                let machine = self.machine(number);
-                machine.unmounted = Some(std::mem::take(&mut machine.disk));
-                "boot without the disk"
-            }
-            11 => {
-                self.world.planner = Planner::default();
-                "new leader"
-            }
-            _ => {
-                self.repair(number);
-                "repair"
-            }
-        };
-        self.log.push(format!("{done} (service {index}, node {number})"));
-    }
-
-    /// Whether every task that could still be prepared on a node names the ids of its volumes there.
-    fn are_ids_known(&self, number: usize) -> bool {
-        let machine = &self.machines[&node(number)];
-        let is_started = |task: &&Arc<Task>| machine.containers.contains_key(&task.id);
-        let is_known = |it: &TaskVolume| !it.id.is_empty() || !machine.disk.contains_key(&it.name);
-        let id = node(number);
-        self.world
-            .state
-            .tasks_of_node(&id)
-            .filter(|task| !is_started(task))
-            .all(|task| task.volumes.iter().all(is_known))
-    }
-
-    fn repair(&mut self, number: usize) {
-        self.mount_disk(number);
-        self.set_link(number, true);
-        self.world.change_node(number, |node| node.spec.availability = Availability::Active);
     }
 
     /// A service that waits although a node could take it must say that it waits for its data.
@@ -330,52 +159,43 @@ impl Model {
             node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
         });
         let is_silent = |task: &Arc<Task>| {
-            task.status.pending_cause != Some(PendingCause::Volume) || task.service_id == self.services[3]
+            task.status.pending_cause != Some(PendingCause::Volume)
+                || task.service_name == self.names[STATELESS]
         };
         if has_open_node && self.world.state.unplaced().any(is_silent) {
             self.fail("a task waits without naming its volume");
         }
     }
 
+    fn serving_slots(&self, index: usize) -> usize {
+        let (state, Some(service)) = (&self.world.state, self.service(index)) else { return 0 };
+        let serving = state.tasks_of_service(&service.id).filter(|task| serves(state, task));
+        serving.map(|task| task.slot).collect::<BTreeSet<_>>().len()
+    }
+
     fn run(mut self) {
         for _ in 0..OPERATIONS {
-            self.operate();
+            let operation = Operation::ALL[self.pick(Operation::ALL.len())];
+            let (index, number) = (self.pick(self.names.len()), self.pick(NODES) + 1);
+            self.log.push(format!("{operation:?} (service {index}, node {number})"));
+            self.operate(operation, index, number);
             let seconds = [0, 1, 2, 7, 15][self.pick(5)];
+            self.log.push(format!("{seconds} s"));
             self.seconds(seconds);
             self.check_reasons();
         }
-        (1..=NODES).for_each(|number| self.repair(number));
-        for (index, replicas) in [1, 3, 3, 3].into_iter().enumerate() {
-            self.scale(index, replicas);
-        }
+        self.repair_all();
         // A task that was killed during its restart delay has a successor with another delay, each of up to a minute.
-        let mut running = [0; 4];
-        for _ in 0..5 {
-            self.seconds(30);
-            running = self.services.each_ref().map(|service| {
-                self.world.running(service).iter().map(|task| task.slot).collect::<BTreeSet<_>>().len()
-            });
-            if running == [1, 3, 3, 3] {
+        let mut serving = [0; 5];
+        for _ in 0..15 {
+            self.seconds(12);
+            serving = std::array::from_fn(|index| self.serving_slots(index));
+            if serving == [1, 1, 3, 3, 3] {
                 return;
             }
         }
-        self.fail(&format!("only {running:?} tasks run in a healthy cluster"));
+        self.fail(&format!("only {serving:?} tasks run in a healthy cluster"));
     }
-}
-
-/// The volumes that the engine would give a task's container, without their ids.
-fn mounted(task: &Task) -> Vec<TaskVolume> {
-    let named = task.spec.mounts().iter().filter_map(|mount| task.replica().bound_volume(mount));
-    let named = named.map(|name| TaskVolume { name, ..TaskVolume::default() });
-    let has_volume = task.spec.container_spec.as_ref().is_some_and(|it| it.image.starts_with(WITH_VOLUME));
-    let name = task.replica().anonymous_volumes().name("/image");
-    named
-        .chain(has_volume.then(|| TaskVolume {
-            name,
-            anonymous_path: "/image".into(),
-            ..TaskVolume::default()
-        }))
-        .collect()
 }
 
 #[test]

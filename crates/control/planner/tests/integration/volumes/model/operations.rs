@@ -1,0 +1,407 @@
+//! What users and faults do to the cluster.
+
+use super::machine::{CRASHES, Machine, UNSTARTABLE, WITH_VOLUME};
+use super::{BIND_MOUNT, DATABASE, IMAGE_VOLUME, Model, NODES, PER_SLOT, STATELESS};
+use crate::volumes::{start_first, with_volumes};
+use crate::world::{node, replicated, set_image};
+use gantry_model::container::{BindOptions, Mount};
+use gantry_model::node::{Availability, Node, NodeState};
+use gantry_model::service::{
+    FailureAction, LIFECYCLE_LABEL, Scale, Service, ServiceMode, ServiceSpec, UpdateConfig,
+};
+use gantry_model::task::{Goal, Task, TaskCondition, TaskState, TaskVolume};
+use gantry_planner::application::{self, Deployer, Submission};
+use gantry_planner::usage::{self, Scope};
+use gantry_planner::volume::pin::Origin;
+use gantry_planner::{Change, Object, ObjectRef, Planner, kinds, upgrade, volume};
+use gantry_resources::application::{Application, Component, LABEL_DIR, LABEL_SERVICE, LABEL_STACK, Write};
+use gantry_resources::release::Release;
+use gantry_resources::volume::Volume;
+use gantry_resources::volume_move::VolumeMove;
+use gantry_resources::{RawResource, Resource, ResourceKey};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+const APPLICATION: &str = "shop";
+const DATABASE_VOLUME: &str = "data";
+
+macro_rules! operations {
+    ($($name:ident),* $(,)?) => {
+        #[derive(Debug, Clone, Copy)]
+        pub enum Operation { $($name),* }
+
+        impl Operation {
+            /// Repairs come several times, so that the cluster is not broken for most of a sequence.
+            pub const ALL: &[Self] = &[$(Self::$name),*, Self::Repair, Self::Repair, Self::Repair];
+        }
+    };
+}
+
+operations![
+    Up,
+    Change,
+    ChangeToCrashing,
+    ChangeToUnstartable,
+    Rollback,
+    Down,
+    Rename,
+    Update,
+    StartFirstUpdate,
+    Stop,
+    Scale,
+    Idle,
+    StopContainer,
+    StartContainer,
+    Prune,
+    Drain,
+    Move,
+    CancelMove,
+    Backup,
+    Restore,
+    Partition,
+    Kill,
+    PowerLoss,
+    BootWithoutDisk,
+    NewLeader,
+    Repair,
+];
+
+impl Model {
+    pub(super) fn create_services(&mut self) {
+        self.world.apply(&upgrade::raise(&self.world.state).expect("no old node"));
+        let mut image = replicated(&self.names[IMAGE_VOLUME], 1);
+        set_image(&mut image, &format!("{WITH_VOLUME}:1"));
+        self.world.create(image);
+        self.world.create(with_volumes(&self.names[PER_SLOT], 2, &["slot-{{.Task.Slot}}"]));
+        self.world.create(replicated(&self.names[STATELESS], 2));
+        self.up(self.file("app"), 1);
+    }
+
+    pub(super) fn operate(&mut self, operation: Operation, index: usize, number: usize) {
+        self.counter += 1;
+        let service = self.service(index);
+        match operation {
+            Operation::Up => {
+                self.up(self.releases.last().cloned().unwrap_or_else(|| self.file("app")), number)
+            }
+            Operation::Change => self.up(self.file("app"), number),
+            Operation::ChangeToCrashing => self.up(self.file(CRASHES), number),
+            Operation::ChangeToUnstartable => self.up(self.file(UNSTARTABLE), number),
+            Operation::Rollback if !self.releases.is_empty() => {
+                let release = self.pick(self.releases.len());
+                self.reverted = self.counter;
+                self.up(self.releases[release].clone(), number);
+            }
+            Operation::Down => self.down(),
+            Operation::Rename if index <= BIND_MOUNT => {
+                self.names[index] = format!("renamed{}", self.counter);
+                self.up(self.file("app"), number);
+            }
+            Operation::Rename if index == PER_SLOT => {
+                let old = service.expect("the service");
+                self.names[index] = format!("renamed{}", self.counter);
+                self.world.remove(&old.id);
+                self.world.create(ServiceSpec { name: self.names[index].clone(), ..old.spec.clone() });
+            }
+            Operation::Update => self.update(index, |spec| spec.task_template.force_update += 1),
+            Operation::StartFirstUpdate => self.update(index, |spec| {
+                start_first(spec);
+                spec.task_template.force_update += 1;
+            }),
+            Operation::Stop => self.scale(index, 0),
+            Operation::Scale => {
+                let replicas = if index <= BIND_MOUNT { 1 } else { self.rng.roll(3) + 1 };
+                self.scale(index, replicas);
+            }
+            Operation::Idle if index > BIND_MOUNT => {
+                self.set_idle(index, service.is_some_and(|it| it.scale.is_none()))
+            }
+            Operation::StopContainer => self.stop_container(index % 2),
+            Operation::StartContainer => self.start_containers(number),
+            Operation::Prune => self.prune(number),
+            Operation::Drain => {
+                self.world.change_node(number, |node| node.spec.availability = Availability::Drain)
+            }
+            Operation::Move if self.machines.values().all(|it| it.unmounted.is_none()) => {
+                self.move_volume(number)
+            }
+            Operation::CancelMove => self.cancel_moves(),
+            // Managers learn of an image's volumes from the first task.
+            Operation::Backup
+                if self.service(IMAGE_VOLUME).is_some_and(|it| !it.anonymous_volumes.is_empty()) =>
+            {
+                self.backup = Some((self.world.state.clone(), self.names.clone(), self.releases.clone()));
+            }
+            Operation::Restore => self.restore(),
+            Operation::Partition => self.set_link(number, false),
+            Operation::Kill => self.machine(number).kill_containers(),
+            Operation::PowerLoss => {
+                self.set_link(number, false);
+                self.machine(number).kill_containers();
+            }
+            Operation::BootWithoutDisk if self.may_lose_disk(number) => {
+                let machine = self.machine(number);
+                machine.kill_containers();
+                machine.unmounted = Some(std::mem::take(&mut machine.volumes));
+            }
+            Operation::NewLeader => {
+                (self.world.planner, self.deployer) = (Planner::default(), Deployer::default())
+            }
+            Operation::Repair => self.repair(number),
+            _ => {}
+        }
+    }
+
+    pub(super) fn repair_all(&mut self) {
+        (1..=NODES).for_each(|number| self.repair(number));
+        self.counter += 1;
+        self.up(self.file("app"), 1);
+        for index in [PER_SLOT, IMAGE_VOLUME, STATELESS] {
+            self.set_idle(index, false);
+            self.scale(index, 3);
+        }
+    }
+
+    fn machine(&mut self, number: usize) -> &mut Machine {
+        self.machines.get_mut(&node(number)).expect("a machine")
+    }
+
+    /// Returns the application's specs with a new version, as `gantry up` would send them.
+    fn file(&self, behavior: &str) -> [ServiceSpec; 2] {
+        let mut files = replicated(&self.names[BIND_MOUNT], 1);
+        files.task_template.container_spec.as_mut().expect("a container").mounts.push(Mount {
+            r#type: "bind".into(),
+            source: "/shop/files".into(),
+            target: "/files".into(),
+            bind_options: Some(BindOptions { create_mountpoint: true, ..BindOptions::default() }),
+            ..Mount::default()
+        });
+        [with_volumes(&self.names[DATABASE], 1, &[DATABASE_VOLUME]), files].map(|mut spec| {
+            set_image(&mut spec, &format!("{behavior}:{}", self.counter));
+            let labels = [
+                (LABEL_STACK, APPLICATION),
+                (LABEL_SERVICE, &spec.name.clone()),
+                (LABEL_DIR, "/shop"),
+                (LIFECYCLE_LABEL, "compose"),
+            ]
+            .map(|(key, value)| (key.to_owned(), value.to_owned()));
+            spec.labels.extend(labels);
+            spec.update_config = Some(UpdateConfig {
+                failure_action: Some(FailureAction::Rollback),
+                ..UpdateConfig::standard()
+            });
+            spec.task_template.restart_policy.get_or_insert_default().delay = Some(1_000_000_000);
+            spec
+        })
+    }
+
+    /// Cancels the running deployment, and returns the application's generation.
+    fn cancel_deployment(&mut self) -> u64 {
+        let Some(stored) = self.world.state.resources().get::<Application>(APPLICATION) else { return 0 };
+        let mut status = stored.status.clone();
+        if status.cancel("alice") {
+            self.world.apply(&[Change::replace(stored.raw.with_status(&status).into())]);
+        }
+        status.generation()
+    }
+
+    /// Runs `gantry up --replace --remove-orphans` on a node.
+    fn up(&mut self, specs: [ServiceSpec; 2], number: usize) {
+        let generation = self.cancel_deployment();
+        let state = &self.world.state;
+        let component = |spec: &ServiceSpec| {
+            let write =
+                state.service_named(&spec.name).map_or(Write::Create, |old| Write::Update(old.id.clone()));
+            (spec.name.clone(), Component { write, ..spec.clone().into() })
+        };
+        let orphans = application::services(state, APPLICATION)
+            .filter(|old| specs.iter().all(|new| new.name != old.spec.name));
+        let submission = Submission {
+            name: APPLICATION.into(),
+            labels: [(LABEL_STACK.to_owned(), APPLICATION.to_owned())].into(),
+            generation,
+            spec: Application {
+                services: specs.iter().map(component).collect(),
+                remove_first: orphans.map(|old| old.id.clone()).collect(),
+                ..Application::default()
+            },
+            release: Some(Release {
+                services: specs.iter().map(|spec| (spec.name.clone(), spec.clone())).collect(),
+                ..Release::default()
+            }),
+            origin: Origin { node: Some(node(number)), is_rollback: false },
+            ids: [self.world.ids.resource(), self.world.ids.resource()],
+            ..Submission::default()
+        };
+        // The volume and the host path belong to different services, so nothing can refuse this.
+        let changes = application::submit(state, &submission, self.world.now).expect("a deployment");
+        self.world.apply(&changes);
+        self.stopped_by_user.clear();
+        for (name, spec) in self.names.iter_mut().zip(&specs) {
+            name.clone_from(&spec.name);
+        }
+        self.releases.push(specs);
+    }
+
+    fn down(&mut self) {
+        self.cancel_deployment();
+        let state = &self.world.state;
+        let services = application::services(state, APPLICATION).map(|it| ObjectRef::Service(it.id.clone()));
+        let resources = [Release::KIND, Application::KIND]
+            .into_iter()
+            .flat_map(|kind| state.resources().of_kind(kind).iter());
+        let all = services.chain(resources.map(|stored| ObjectRef::Resource(stored.raw.key())));
+        self.world.apply(&all.map(Change::delete).collect::<Vec<_>>());
+        self.releases.clear();
+    }
+
+    /// Changes a service as Docker's client would.
+    fn update(&mut self, index: usize, change: impl FnOnce(&mut ServiceSpec)) {
+        if let Some(service) = self.service(index) {
+            self.stopped_by_user.remove(&service.spec.name);
+            self.world.update(&service.id, change);
+        }
+    }
+
+    fn scale(&mut self, index: usize, replicas: u64) {
+        self.update(index, |spec| spec.mode = ServiceMode::Replicated { replicas });
+    }
+
+    /// Does what the autoscaler does when requests cease or come back.
+    fn set_idle(&mut self, index: usize, is_idle: bool) {
+        let service = Service {
+            scale: is_idle.then(Scale::default),
+            ..Service::clone(&self.service(index).expect("the service"))
+        };
+        self.world.apply(&[Change::replace(Object::Service(Box::new(service)))]);
+    }
+
+    /// Runs `docker stop`.
+    fn stop_container(&mut self, index: usize) {
+        let Some(service) = self.service(index) else { return };
+        let state = &self.world.state;
+        let live = |task: &&Arc<Task>| task.desired_state <= TaskState::Complete;
+        let tasks: Vec<Arc<Task>> = state.tasks_of_service(&service.id).filter(live).cloned().collect();
+        // Otherwise an earlier command or fault may still bring a new container.
+        let is_quiet = tasks.len() == 1 && !service.is_updating() && self.deployer.is_idle();
+        for task in tasks {
+            let Some(machine) = self.machines.get_mut(&task.node_id) else { continue };
+            let Some(container) = machine.containers.get_mut(&task.id).filter(|it| it.is_running()) else {
+                continue;
+            };
+            container.condition = Some(TaskCondition::Stopped);
+            if is_quiet && !machine.is_cut_off && container.goal == Goal::Run {
+                self.follow_assignment(&task.node_id);
+                self.stopped_by_user.insert(service.spec.name.clone());
+            }
+        }
+    }
+
+    /// Runs `docker start` for all stopped containers of a node. The engine refuses those whose task is ending.
+    fn start_containers(&mut self, number: usize) {
+        let Machine { containers, unmounted, .. } = self.machines.get_mut(&node(number)).expect("a machine");
+        for container in containers.values_mut().filter(|it| unmounted.is_none() && it.goal == Goal::Run) {
+            if container.state == TaskState::Running && container.condition.take().is_some() {
+                self.stopped_by_user.remove(&container.task.service_name);
+            }
+        }
+    }
+
+    /// Runs `docker system prune -a --volumes` and `docker volume prune -a`.
+    fn prune(&mut self, number: usize) {
+        let has_spare_copy = self
+            .machines
+            .values()
+            .filter(|it| it.volumes.contains_key(DATABASE_VOLUME) || it.unmounted.is_some())
+            .count()
+            > 1;
+        let is_down = self.releases.is_empty();
+        let machine = self.machines.get_mut(&node(number)).expect("a machine");
+        machine.containers.retain(|id, it| {
+            !it.state.is_terminal()
+                || self.world.state.task(id).is_some_and(|task| !task.status.state.is_terminal())
+        });
+        // After `down`, a user who removes one of two copies has to choose with `volume bind`.
+        let is_candidate =
+            |name: &&String| !machine.is_cut_off && !machine.mounts(name) && !(is_down && has_spare_copy);
+        let names: BTreeSet<String> = machine.volumes.keys().filter(is_candidate).cloned().collect();
+        let (changes, users) = usage::release_volumes(&self.world.state, &node(number), &names, Scope::All);
+        machine.volumes.retain(|name, _| !names.contains(name) || users.contains_key(name));
+        self.world.apply(&changes);
+        // That is how a user deletes the data of an application.
+        if is_down && names.contains(DATABASE_VOLUME) && !users.contains_key(DATABASE_VOLUME) {
+            self.acknowledged.remove(DATABASE_VOLUME);
+            self.backup = None;
+            self.report_inventory(number);
+        }
+    }
+
+    /// Asks for a move of some volume. The managers may refuse.
+    fn move_volume(&mut self, number: usize) {
+        let records: Vec<String> =
+            self.world.state.resources().all::<Volume>().map(|it| it.metadata.name.clone()).collect();
+        let position = self.pick(records.len());
+        let mut wanted =
+            RawResource::new(VolumeMove::KIND, &records[position], &VolumeMove { node_id: node(number) });
+        wanted.metadata.id = self.world.ids.resource();
+        if let Ok(changes) = kinds::put(&self.world.state, &wanted, kinds::PutMode::Apply, self.world.now) {
+            self.world.apply(&changes);
+            self.log.push(format!("moves {}", records[position]));
+        }
+    }
+
+    fn cancel_moves(&mut self) {
+        let keys: Vec<ResourceKey> =
+            self.world.state.resources().all::<VolumeMove>().map(|it| it.raw.key()).collect();
+        for key in keys {
+            if let Ok(changes) = kinds::remove(&self.world.state, &key, self.world.now) {
+                self.world.apply(&changes);
+            }
+        }
+    }
+
+    /// Runs `gantry swarm restore` in the running cluster.
+    fn restore(&mut self) {
+        let Some((state, names, releases)) = self.backup.clone() else { return };
+        let present = std::mem::replace(&mut self.world.state, state);
+        let moves = self.world.state.resources().all::<VolumeMove>();
+        let moves = moves.map(|it| Change::delete(ObjectRef::Resource(it.raw.key())));
+        let nodes =
+            present.nodes().iter().map(|node| Change::force(Object::Node(Box::new(Node::clone(node)))));
+        let changes: Vec<Change> = moves.chain(nodes).collect();
+        self.world.state.apply(present.index() + 1, self.world.now, &changes).expect("the present nodes");
+        self.world.apply(&volume::keep_records(&self.world.state, &present));
+        (self.world.planner, self.deployer) = (Planner::default(), Deployer::default());
+        (self.names, self.releases, self.reverted) = (names, releases, self.counter);
+        self.stopped_by_user.clear();
+    }
+
+    fn set_link(&mut self, number: usize, is_up: bool) {
+        self.machine(number).is_cut_off = !is_up;
+        self.world.change_node(number, |node| {
+            node.status.state = if is_up { NodeState::Ready } else { NodeState::Down }
+        });
+    }
+
+    /// An id protects a volume only once the managers have it, and have told it to the tasks.
+    fn may_lose_disk(&self, number: usize) -> bool {
+        let (id, state) = (node(number), &self.world.state);
+        let machine = &self.machines[&id];
+        let is_known = |it: &TaskVolume| !it.id.is_empty() || !machine.volumes.contains_key(&it.name);
+        let mut unstarted =
+            state.tasks_of_node(&id).filter(|task| !machine.containers.contains_key(&task.id));
+        machine.unmounted.is_none()
+            && state.resources().all::<VolumeMove>().all(|item| !item.status.phase.is_active())
+            && unstarted.all(|task| task.status.state.is_terminal() || task.volumes.iter().all(is_known))
+    }
+
+    fn repair(&mut self, number: usize) {
+        let machine = self.machine(number);
+        if let Some(volumes) = machine.unmounted.take() {
+            machine.kill_containers();
+            machine.volumes.extend(volumes);
+        }
+        self.set_link(number, true);
+        self.world.change_node(number, |node| node.spec.availability = Availability::Active);
+    }
+}
