@@ -41,9 +41,8 @@ fn create_with(nodes: &Nodes, flags: &str, script: &str) {
     nodes.docker(1).ok_args(&words.chain(["sample:1", "/bin/sh", "-c", script]).collect::<Vec<_>>());
     running(nodes, 1, "db", 1);
     wait::until("the node reports the volume's id", WAIT_TIMEOUT, || {
-        let volumes =
-            nodes.docker(1).get(&format!("nodes/{}", nodes.hostname(2)))?["GantryVolumes"].to_string();
-        wait::that(volumes.contains("Data"), volumes)
+        let refusal = nodes.cli(1).fails(&command(nodes, "", 2)).err;
+        wait::that(refusal.contains("it is already on node"), refusal)
     });
 }
 

@@ -13,6 +13,7 @@ pub const CASES: &[Case<Fixture>] = &[
     case("an application moves in one file to a node without a network", package),
     case("an application is published in a registry, and runs from there", publish),
     full("a folder of a branch of a repository is deployed", repository),
+    full("no data is kept in a checkout that the next version replaces", data_in_checkout),
 ];
 
 /// Cases that are also run on three nodes.
@@ -99,6 +100,24 @@ fn push(bench: &Fixture) {
     git(bench, &["push", "gantry", "HEAD"]);
     let last = bench.nodes.all().len();
     assert_eq!(bench.nodes.from_outside(&format!("http://NODE{last}{address}/")), "again");
+}
+
+fn data_in_checkout(bench: &Fixture) {
+    bench.write("compose.yaml", "services: {db: {image: sample:1, volumes: ['./data:/data']}}");
+    git(bench, &["init", "-q"]);
+    git(bench, &["add", "."]);
+    git(bench, &["commit", "-qm", "one"]);
+    let gantry = bench.gantry().with("XDG_DATA_HOME", bench.nodes.path("home").display().to_string());
+    let deploy = || gantry.fails(&format!("deploy file://{}", bench.nodes.path("app").display())).err;
+    for said in [deploy(), deploy()] {
+        assert!(said.contains("writes to /data would be lost") && !said.contains("it is kept in"), "{said}");
+    }
+    // An earlier release has allowed such a mount.
+    let row = std::fs::File::create(bench.nodes.path("home/gantry/sources/app/row")).expect("a file");
+    row.set_modified(std::time::SystemTime::now()).expect("a later time than that of the clone");
+    let said = deploy();
+    let kept = said.lines().find_map(|line| line.split_once("it is kept in ")).expect(&said).1;
+    assert!(std::path::Path::new(kept).join("row").exists());
 }
 
 fn repository(bench: &Fixture) {

@@ -81,8 +81,13 @@ fn is_cache(labels: &BTreeMap<String, String>) -> bool {
 /// Whether a clean absolute path belongs to the operating system or is a socket, and so is no application's data.
 pub fn is_system_path(path: &str) -> bool {
     let path = path.trim_end_matches('/');
+    // People keep projects in /usr/local and /usr/src.
+    let local =
+        ["/usr/local/", "/usr/src/"].iter().find_map(|prefix| path.strip_prefix(prefix)?.split('/').next());
+    let is_project =
+        local.is_some_and(|name| !["bin", "include", "lib", "libexec", "sbin", "share"].contains(&name));
     SYSTEM_PATHS.contains(&path)
-        || SYSTEM_DIRECTORIES.iter().any(|directory| is_below(path, directory))
+        || !is_project && SYSTEM_DIRECTORIES.iter().any(|directory| is_below(path, directory))
         || is_socket(path)
 }
 

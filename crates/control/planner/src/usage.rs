@@ -191,10 +191,9 @@ pub fn network(state: &State, network: &ClusterNetwork) -> impl Iterator<Item = 
 /// Returns the users of a secret, services and jobs first. For routes, see [`certificate`].
 pub fn secret(state: &State, secret: &Secret) -> impl Iterator<Item = User> {
     let uses = move |container: &ContainerSpec| {
-        container
-            .secrets
-            .iter()
-            .any(|used| used.secret_id == secret.id || used.secret_name == secret.spec.name)
+        container.secrets.iter().any(|used| {
+            used.secret_id == secret.id || used.secret_id.is_empty() && used.secret_name == secret.spec.name
+        })
     };
     let refers = move |spec: &ServiceSpec| spec.task_template.container_spec.as_ref().is_some_and(uses);
     object_users(state, &secret.spec.labels, secret.created_at, refers)
@@ -203,10 +202,9 @@ pub fn secret(state: &State, secret: &Secret) -> impl Iterator<Item = User> {
 /// Returns the users of a config, services and jobs first.
 pub fn config(state: &State, config: &Config) -> impl Iterator<Item = User> {
     let uses = move |container: &ContainerSpec| {
-        container
-            .configs
-            .iter()
-            .any(|used| used.config_id == config.id || used.config_name == config.spec.name)
+        container.configs.iter().any(|used| {
+            used.config_id == config.id || used.config_id.is_empty() && used.config_name == config.spec.name
+        })
     };
     let refers = move |spec: &ServiceSpec| spec.task_template.container_spec.as_ref().is_some_and(uses);
     object_users(state, &config.spec.labels, config.created_at, refers)

@@ -60,6 +60,8 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// How long the source may take to remove its copies.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2 * 60);
+/// After so many restarts of a task on the target, the move has failed.
+const MAX_RESTARTS: u32 = 3;
 /// How long a move is kept after its end.
 const RETENTION: Duration = Duration::from_secs(60 * 60);
 /// How many characters of a node's error are stored.
@@ -319,7 +321,7 @@ fn next_phase(draft: &mut Draft<'_>, item: Move<'_>) -> Option<Next> {
         MovePhase::Publishing if is_published(state, status) => {
             return Some((MovePhase::Starting, String::new()));
         }
-        MovePhase::Starting => return after_start(state, status, is_late),
+        MovePhase::Starting => return after_start(state, item, is_late),
         MovePhase::Cleaning => return after_cleanup(state, status, is_late),
         _ => {}
     }
@@ -339,10 +341,19 @@ fn next_phase(draft: &mut Draft<'_>, item: Move<'_>) -> Option<Next> {
 fn stop_users(draft: &mut Draft<'_>, status: &VolumeMoveStatus) -> Option<Next> {
     let users = users(&draft.state, status);
     // A job's work cannot be resumed, and it may need the services until it ends.
+    let state = &draft.state;
     if !users.iter().any(|task| is_job(task) && wanted(task)) {
         for task in users.iter().filter(|task| wanted(task)) {
             evict(draft, task);
         }
+    } else if let Some(held) =
+        state.unplaced().find(|task| !is_job(task) && mounts(state, task, &status.records))
+    {
+        return abort(
+            state,
+            status,
+            &format!("service {} had to restart while a job was still running", held.service_name),
+        );
     }
     users.is_empty().then(|| (MovePhase::Syncing, String::new()))
 }
@@ -367,10 +378,12 @@ fn abort(state: &State, status: &VolumeMoveStatus, reason: &str) -> Option<Next>
     can_return.then(|| (MovePhase::Failed, format!("{reason}. The data stays on node {source}")))
 }
 
-fn after_start(state: &State, status: &VolumeMoveStatus, is_late: bool) -> Option<Next> {
+fn after_start(state: &State, item: Move<'_>, is_late: bool) -> Option<Next> {
+    let status = item.status;
     let is_waiting = |task: &&Task| {
-        // A task that ended elsewhere and has no successor did not run before the move either.
-        let is_over = task.status.state.is_terminal() && task.node_id != status.target;
+        // Such a task did not run before the move either, or a user has stopped it since.
+        let is_over = task.status.state == TaskState::Shutdown
+            || task.status.state.is_terminal() && task.ended_at < item.metadata.updated_at;
         !matches!(task.status.state, TaskState::Running | TaskState::Complete)
             && !is_over
             && task.work.is_none()
@@ -378,9 +391,15 @@ fn after_start(state: &State, status: &VolumeMoveStatus, is_late: bool) -> Optio
     };
     let services = status.services.iter().filter_map(|name| state.service_named(name));
     let target = hostname(state, &status.target);
-    let reason = match services.flat_map(|service| latest_tasks(state, service)).find(is_waiting) {
+    let waiting: Vec<&Task> =
+        services.flat_map(|service| latest_tasks(state, service)).filter(is_waiting).collect();
+    // While the move lasts, nobody can bind the volume or move it back.
+    let is_hopeless =
+        |task: &&Task| task.restart_count >= MAX_RESTARTS || task.status.state.is_terminal() && !wanted(task);
+    let hopeless = waiting.iter().copied().find(is_hopeless);
+    let reason = match hopeless.or(waiting.first().copied()) {
         None if is_published(state, status) => return Some((MovePhase::Cleaning, String::new())),
-        _ if !is_late => return None,
+        _ if !is_late && hopeless.is_none() => return None,
         None => format!("node {target} is down"),
         Some(task) => {
             format!("service {0} does not start; see `gantry service ps --no-trunc {0}`", task.service_name)

@@ -80,7 +80,11 @@ impl Summary {
     }
 }
 
-fn names(id: &ImageId, tags: &[String], digests: &[String]) -> impl Iterator<Item = String> {
+fn names<'a>(
+    id: &ImageId,
+    tags: &'a [String],
+    digests: &'a [String],
+) -> impl Iterator<Item = String> + use<'a> {
     tags.iter().chain(digests).cloned().chain([id.to_string()])
 }
 

@@ -181,6 +181,7 @@ fn command(dashboard: &Dashboard, principal: &Principal, cell: Option<&Jail>) ->
         .arg(format!("--host=unix://{}", socket.display()))
         // Files that the application names are looked for there, and not among those of the daemon.
         .current_dir(&dir)
+        .env("GANTRY_TEMPORARY_PROJECT", "1")
         .env("HOME", "/root")
         .env("PATH", std::env::var_os("PATH").unwrap_or_default());
     Ok(command)

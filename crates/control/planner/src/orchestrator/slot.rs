@@ -102,6 +102,7 @@ impl Slot {
     pub fn occupancy(&self, service: &Service) -> Occupancy {
         match self.current() {
             _ if self.tasks.iter().any(|task| is_live(task)) => Occupancy::Live,
+            Some(current) if current.is_stopped_by_user() && !service.has_stopped(current) => Occupancy::Done,
             Some(current) if current.status.state.is_terminal() => match restart::verdict(service, self) {
                 Verdict::Done => Occupancy::Done,
                 // The task has ended, and its replacement does not exist yet.

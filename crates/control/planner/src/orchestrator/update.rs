@@ -32,6 +32,9 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 /// `progressDeadlineSeconds`.
 const PROGRESS_DEADLINE: Duration = Duration::from_secs(600);
 
+/// How long the tasks of a paused update must run before it counts as completed.
+const STABLE_RUN: Duration = Duration::from_secs(10);
+
 /// Whether an update is running, or a slot needs one.
 pub fn concerns(draft: &Draft<'_>, service: &Service, slots: &BTreeMap<SlotKey, Slot>) -> bool {
     service.is_updating() || slots.values().any(|slot| is_dirty(draft, service, slot))
@@ -49,6 +52,13 @@ fn is_rolling_back(service: &Service) -> bool {
 /// Continues the update of a service.
 pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKey, Slot>) {
     if state_of(service).is_some_and(UpdateState::is_paused) {
+        // Restarts go on during the pause, and succeed once a user has removed the cause.
+        if service.lifecycle().is_compose()
+            && !slots.values().any(|slot| is_dirty(draft, service, slot))
+            && all_recovered(draft, slots, config_of(service).monitor().max(STABLE_RUN))
+        {
+            complete(draft, service);
+        }
         return;
     }
     let dirty: Vec<(&SlotKey, &Slot)> =

@@ -17,8 +17,8 @@ use gantry_model::id::NodeId;
 use gantry_model::node::{Node, NodeState};
 use gantry_model::service::{STOPPED_CONSTRAINT, Service, ServiceSpec};
 use gantry_model::task::Task;
-use gantry_model::task_volume::LocalVolume;
-use gantry_resources::application::{Application, LABEL_STACK};
+use gantry_model::task_volume::{LocalVolume, is_below};
+use gantry_resources::application::{Application, LABEL_DIR, LABEL_STACK};
 use gantry_resources::volume::Volume;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -173,7 +173,11 @@ impl Pinner<'_> {
             if constraints.names_node() && (may_move || !is_pinned) {
                 self.follow_constraint(&name, &suited)?;
             } else if !is_pinned {
-                let node = self.first_node(&name)?;
+                // The project's own directories are on the client's node, whatever the constraints say.
+                let dir = spec.labels.get(LABEL_DIR).map_or("", String::as_str);
+                let is_own = Volume::host_path(&name).is_some_and(|host| is_below(&host.path, dir));
+                let node =
+                    self.first_node(&name, only(suited.iter()).filter(|_| !is_own).map(|node| &node.id))?;
                 pin_to(&mut self.draft, &name, &node);
                 is_new = true;
             }
@@ -181,8 +185,9 @@ impl Pinner<'_> {
         self.check(spec, &constraints, is_new)
     }
 
-    /// Chooses the node for a new record of a service whose constraints name none.
-    fn first_node(&self, name: &str) -> Result<NodeId, ValidationError> {
+    /// Chooses the node for a new record of a service whose constraints name none. `suited` is the only node that
+    /// meets them.
+    fn first_node(&self, name: &str, suited: Option<&NodeId>) -> Result<NodeId, ValidationError> {
         let (state, data) = (&self.draft.state, Volume::describe(name));
         let nodes = nodes_of_path(state, name);
         if nodes.len() > 1 {
@@ -190,7 +195,9 @@ impl Pinner<'_> {
                 "the application has used {data} on several nodes. To choose one, {ADD_CONSTRAINT}"
             ));
         }
-        if let Some(node) = nodes.first().copied().or_else(|| Some(&only(state.nodes().iter())?.id)) {
+        if let Some(node) =
+            nodes.first().copied().or(suited).or_else(|| Some(&only(state.nodes().iter())?.id))
+        {
             return Ok(node.clone());
         }
         let Some(origin) = &self.origin.node else {
@@ -268,6 +275,13 @@ impl Pinner<'_> {
                     "{split}. To use a host path on the node of a volume, {ADD_CONSTRAINT}"
                 ));
             }
+            // A host path has no id by which a machine that has joined again could be recognized.
+            Err(Unavailable::NodeRemoved { volume, .. }) if Volume::host_path(&volume).is_some() => {
+                return refuse(format!(
+                    "{} is pinned to a node that has left the cluster. To use the node that has it now, run `gantry volume bind {volume} NODE`",
+                    Volume::describe(&volume)
+                ));
+            }
             // Its tasks wait, and say why.
             Ok(None) | Err(_) => return Ok(()),
         };
@@ -306,8 +320,20 @@ pub fn locate_one_off(
     // The draft is not written, so its ids do not matter.
     let mut ids = Ids::new([0; 32]);
     let mut draft = Draft::new(state, now, &mut ids);
-    for name in records_of(spec).iter().filter(|name| stored(state, name).is_none()) {
-        pin_to(&mut draft, name, only(nodes_of_path(state, name).into_iter()).unwrap_or(here));
+    let records = records_of(spec);
+    for name in records.iter().filter(|name| stored(state, name).is_none()) {
+        // If the service has another path on another node, the client's project is in another directory, and this
+        // path would be empty.
+        let is_replaced = |old: &Typed<'_, Volume>| {
+            let old_name = Volume::name_of(&old.metadata.name);
+            old.spec.node_id != *here
+                && old_name.split(':').next() == name.split(':').next()
+                && !records.iter().any(|record| record == old_name)
+        };
+        let unclaimed = Some(here).filter(|_| !of_application(state, name).iter().any(is_replaced));
+        if let Some(node) = only(nodes_of_path(state, name).into_iter()).or(unclaimed) {
+            pin_to(&mut draft, name, node);
+        }
     }
     locate_service(&draft.state, spec)
 }

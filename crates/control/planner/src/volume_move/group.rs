@@ -7,14 +7,15 @@ use crate::index::is_live;
 use crate::object::{Object, ObjectRef};
 use crate::scheduler::why_not;
 use crate::state::State;
-use crate::volume::{has_bound_volumes, locate, record_names};
+use crate::volume::{has_bound_volumes, locate, record_names, required_node};
 use gantry_model::node::Node;
-use gantry_model::service::{HostOptions, Service, TaskSpec};
+use gantry_model::service::{HostOptions, Lifecycle, STOPPED_CONSTRAINT, Service, TaskSpec};
 use gantry_model::shared::Shared;
 use gantry_model::task::{Task, TaskState};
 use gantry_model::task_volume::Replica;
 use gantry_resources::volume::Volume;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Volumes of one node that the same tasks mount, directly or through others.
 pub(super) struct Group {
@@ -58,7 +59,9 @@ fn probes(service: &Service, records: &BTreeSet<String>) -> Vec<Task> {
     let in_suffixes =
         records.iter().filter_map(|record| record.split_once('@')?.1.rsplit('.').next()?.parse::<u64>().ok());
     let slots: BTreeSet<u64> = in_names.chain(in_suffixes).chain([1]).filter(|slot| *slot > 0).collect();
-    let template = Shared::from(template_of(service).into_owned());
+    let mut template = template_of(service).into_owned();
+    template.placement.constraints.retain(|constraint| constraint != STOPPED_CONSTRAINT);
+    let template = Shared::from(template);
     let probe = |slot: u64| Task {
         service_id: service.id.clone(),
         service_name: spec.name.clone(),
@@ -97,7 +100,8 @@ impl Group {
                 here.iter().filter(|record| names.contains(Volume::name_of(record))).cloned().collect();
             let (joining, others): (Vec<_>, Vec<_>) = rest.into_iter().partition(|(task, records)| {
                 records.iter().any(|record| group.records.contains(record))
-                    || task.node_id == source.id && follows(task, &group.services)
+                    || follows(task, &group.services)
+                        && required_node(state, task).is_some_and(|node| node == source.id)
             });
             if joining.is_empty() {
                 return group;
@@ -114,12 +118,38 @@ impl Group {
         }
     }
 
+    /// Checks that the live tasks can be stopped, and stay stopped until they start on the target.
+    fn check_interruptible(&self, state: &State) -> Result<()> {
+        for task in self.tasks.iter().filter(|task| !task.id.is_empty()) {
+            let name = &task.service_name;
+            if task.spec.lifecycle == Lifecycle::Once && task.may_have_run() && !task.is_stopped_by_user() {
+                return refuse(format!(
+                    "service {name} is running, and its restart policy allows no second start. Wait until it has ended, or run `gantry compose stop`"
+                ));
+            }
+            let stays = |other: &&Arc<Task>| {
+                is_live(other)
+                    && companions(&task.spec).any(|companion| companion == other.service_name)
+                    && self.services.contains(&other.service_name)
+                    && self.tasks.iter().all(|moving| moving.id != other.id)
+            };
+            if let Some(other) = state.tasks_of_node(&task.node_id).find(stays) {
+                return refuse(format!(
+                    "service {name} shares namespaces or volumes with {}, of which a replica would stay behind. Stop {name} first",
+                    other.service_name
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Checks that the scheduler would place all tasks on a node if these records were bound to it.
     pub fn check_target(&self, state: &State, records: &[String], target: &Node) -> Result<()> {
         let (host, index) = (&target.description.hostname, state.index());
         if !is_open(target) {
             return refuse(format!("node {host} is down, paused or drained. Choose an active node"));
         }
+        self.check_interruptible(state)?;
         let cannot_run = |task: &Task, reason: String| -> Result<()> {
             refuse(format!("service {} could not run on node {host}: {reason}", task.service_name))
         };

@@ -217,6 +217,8 @@ fn a_one_off_container_runs_where_its_service_has_data() {
         found.map(|location| location.map(|location| location.node.id.clone()))
     };
     assert_eq!(located(&["new"]), Ok(None));
+    let elsewhere = locate_one_off(&world.state, &service("db", &["/home/shop/data"]), &node(1), world.now);
+    assert!(elsewhere.unwrap_err().to_string().contains("is not pinned"));
     assert_eq!(located(&[DATA]), Ok(Some(node(2))));
     assert_eq!(located(&["data-{{.Task.Slot}}"]), Ok(Some(node(2))));
     assert_eq!(located(&["/shop/out"]), Ok(Some(node(1))));

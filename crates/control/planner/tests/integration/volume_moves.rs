@@ -324,7 +324,7 @@ fn neither_copy_can_be_removed_or_bound_during_a_move() {
         let names = ["data".to_owned()].into();
         let (changes, users) =
             usage::release_volumes(&cluster.world.state, &node(number), &names, Scope::Current);
-        assert_eq!((changes.len(), users["data"].as_str()), (0, "the move of volume data"));
+        assert_eq!((changes.len(), users["data"].to_string().as_str()), (0, "the move of volume data"));
     }
     let bind = RawResource::new(Volume::KIND, "data", &Volume { node_id: node(3), ..Volume::default() });
     assert!(cluster.put(bind).expect_err("a refusal").to_string().contains("it is being moved"));
@@ -442,4 +442,28 @@ fn a_move_that_is_interrupted_in_any_phase_leaves_one_authoritative_copy() {
         assert!(cluster.disks.values().all(|disk| disk.staging.is_empty() && disk.fenced.is_empty()));
         assert_eq!(cluster.disks[&node(1)].volumes.is_empty(), home == node(2));
     }
+}
+
+#[test]
+fn a_stopped_compose_service_moves_there_and_back() {
+    let mut spec = with_volumes("db", &["data"]);
+    spec.labels.insert(gantry_model::service::LIFECYCLE_LABEL.into(), "compose".into());
+    let (mut cluster, services) = Cluster::new(vec![spec]);
+    cluster.world.update(&services[0], |spec| spec.mode = ServiceMode::Replicated { replicas: 0 });
+    cluster.seconds(3);
+    for target in [2, 1] {
+        cluster.start("data", node(target)).expect("a move");
+        assert_eq!((cluster.finish().phase, cluster.home("data")), (MovePhase::Succeeded, node(target)));
+    }
+}
+
+#[test]
+fn a_move_ends_at_once_if_its_service_has_failed_on_the_target_for_good() {
+    let mut spec = with_volumes("db", &["data"]);
+    spec.task_template.restart_policy.get_or_insert_default().condition = Some(RestartCondition::Never);
+    let (mut cluster, _) = Cluster::new(vec![spec]);
+    cluster.start("data", node(2)).expect("a move");
+    cluster.until(|phase| phase == MovePhase::Syncing);
+    cluster.world.broken.insert("app:1".into());
+    assert!(cluster.finish().message.contains("node host1 keeps its old copy"));
 }

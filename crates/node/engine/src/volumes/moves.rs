@@ -27,6 +27,7 @@ use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
+const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 const FENCE_FILE: &str = "fenced";
 const MANIFEST_FILE: &str = "manifest";
 const MANIFEST_DRAFT: &str = "manifest.new";
@@ -57,7 +58,10 @@ impl Export {
     ///
     /// Fails if the stream breaks or a file cannot be read, and in the final pass if a file changes.
     pub fn send(&self, stream: impl Read + Write) -> std::result::Result<(), TransferError> {
-        let header = serde_json::to_vec(&self.manifest).expect("a manifest has only maps with string keys");
+        // After a power failure, a file may have new data and an old ctime. With the boot id, the header changes then.
+        let boot_id = std::fs::read_to_string(BOOT_ID_PATH).map_err(io("read", Path::new(BOOT_ID_PATH)))?;
+        let header = serde_json::to_vec(&(&self.manifest, boot_id))
+            .expect("a manifest has only maps with string keys");
         transfer::send(&self.root, &header, Pass::new(&self.root, self.is_final), stream)
     }
 }
@@ -114,12 +118,13 @@ impl Staging {
 /// Stores what the source says about a volume, and sets the quota while the copy is still empty.
 fn accept_manifest(dir: &Root, header: &[u8]) -> std::result::Result<(), TransferError> {
     // Other options would mount a device or a directory of this node.
-    let manifest = serde_json::from_slice::<Manifest>(header).ok();
+    let manifest = serde_json::from_slice::<(Manifest, String)>(header).ok().map(|(manifest, _)| manifest);
     let manifest = manifest.filter(|manifest| is_node_bound(LOCAL, &manifest.options, &manifest.labels));
     let manifest = manifest.ok_or(TransferError::Protocol("invalid labels or options"))?;
     local::limit(&dir.host_path().join(DATA_DIR), &manifest.options)?;
     let mut file = dir.create_new(MANIFEST_DRAFT, 0o600).map_err(Error::from)?;
-    Ok(file.write_all(header).map_err(io("write the manifest in", dir.host_path()))?)
+    let json = serde_json::to_vec(&manifest).expect("a manifest has only maps with string keys");
+    Ok(file.write_all(&json).map_err(io("write the manifest in", dir.host_path()))?)
 }
 
 fn create_staging(path: &Path, id: &str) -> Result<Staging> {

@@ -258,7 +258,8 @@ fn failed_job_service(state: &State, service: &Service) -> Option<Alert> {
     )
 }
 
-/// The worst that is wrong with a service. A past rollback is reported besides, so that it hides no present outage.
+/// The worst that is wrong with a service. A failed update is reported besides, so that it hides no outage, also
+/// when it is silenced.
 fn service_alert(
     state: &State,
     service: &Service,
@@ -280,8 +281,8 @@ fn service_alert(
         missing(state, service, status, &reason, rules.limits.tasks_missing),
     ];
     let mut found = found.into_iter().flatten().filter(|alert| rules.has(&alert.rule)).peekable();
-    let rollback = found.next_if(|alert| alert.rule == "UpdateTakenBack");
-    rollback.into_iter().chain(found.next()).collect()
+    let update = found.next_if(|alert| matches!(&*alert.rule, "UpdateTakenBack" | "UpdateFailed"));
+    update.into_iter().chain(found.next()).collect()
 }
 
 fn update(service: &Service, reason: &str, now: Timestamp) -> Option<Alert> {
@@ -291,8 +292,11 @@ fn update(service: &Service, reason: &str, now: Timestamp) -> Option<Alert> {
     match update.state {
         UpdateState::Paused | UpdateState::RollbackPaused => {
             let summary = format!("The update of {name} stands still: {}.{reason}", update.message);
-            let advice =
-                format!("Return to the version before, or update it again: `gantry service rollback {name}`");
+            let advice = if service.lifecycle().is_compose() {
+                "Fix the cause and run `gantry up`. If the old version can still use the data, `gantry rollback` returns to it".to_owned()
+            } else {
+                format!("Return to the version before, or update it again: `gantry service rollback {name}`")
+            };
             Some(
                 Alert::new("UpdateFailed", Severity::Critical, name)
                     .summary(summary)

@@ -188,6 +188,33 @@ fn texts<'a>(values: impl Iterator<Item = &'a Value>) -> Vec<String> {
     values.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
+/// Refuses a writable bind mount of a directory that will not last: the copy of a remote project, which the next version
+/// replaces, or the project directory of a caller that sets `GANTRY_TEMPORARY_PROJECT`, as the dashboard does.
+pub fn check_data_is_durable(project: &Project) -> Result<()> {
+    let sources = crate::command::deploy::sources();
+    let temporary = match std::env::var_os("GANTRY_TEMPORARY_PROJECT") {
+        Some(_) => std::path::PathBuf::from(&project.dir),
+        None => std::fs::canonicalize(&sources).unwrap_or(sources),
+    };
+    for (key, service) in &project.services {
+        let is_lost = |mount: &gantry_compose::model::Mount| {
+            mount.kind == MountKind::Bind
+                && !mount.read_only
+                && std::path::Path::new(&mount.source).starts_with(&temporary)
+        };
+        if let Some((index, mount)) = service.volumes.iter().enumerate().find(|(_, mount)| is_lost(mount)) {
+            let key = format!("services.{key}.volumes[{index}]");
+            return Err(Error::invalid(format!(
+                "{}{key}: what the service writes to {} would be lost, because {} is in a temporary copy of the project. Use a named volume or an absolute path, or add `:ro`",
+                project.locations.prefix(&key),
+                mount.target,
+                mount.source
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Refuses a project whose containers `docker compose` has made. They would go on beside those of the services.
 pub async fn check_free(name: &str, context: &Context) -> Result<()> {
     let query = Query::new().flag("all", true).filters(&super::containers::filters(name))?;

@@ -185,6 +185,7 @@ async fn run_project(
         project.disabled.extend::<BTreeMap<_, _>>(others);
     }
     scale(&mut project, &arguments.scale)?;
+    project::check_data_is_durable(&project)?;
     let name = project.name.clone();
     let deployments = Deployments::new(&name, arguments.quiet, context).with_files(&project);
     if arguments.dry_run {

@@ -4,6 +4,10 @@ use super::name_of;
 use crate::error::{Error, Result};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::SystemTime;
+
+/// The file whose modification time is the end of a clone.
+const STAMP: &str = ".git/gantry-cloned";
 
 /// A source on this machine.
 #[derive(Debug)]
@@ -87,14 +91,37 @@ fn clone(url: &str, branch: &str, name: &str) -> Result<PathBuf> {
     // A question for a password would wait for ever in a script.
     command.env("GIT_TERMINAL_PROMPT", "0").arg("--").arg(url).arg(fresh.path().join("source"));
     said_by(&mut command)?;
+    std::fs::write(fresh.path().join("source").join(STAMP), "").map_err(Error::io(operation()))?;
     let place = all.join(name);
-    let old = fresh.path().join("old");
     if place.exists() {
+        let cloned_at =
+            [STAMP, ".git/index"].iter().find_map(|file| place.join(file).metadata().ok()?.modified().ok());
+        let mut old = fresh.path().join("old");
+        if cloned_at.is_some_and(|time| was_written(&place, time)) {
+            old = all.join(format!("{name}.{}", jiff::Timestamp::now().as_second()));
+            eprintln!(
+                "WARNING: something has written to the previous checkout, so it is kept in {}",
+                old.display()
+            );
+        }
         std::fs::rename(&place, &old).map_err(Error::io(format!("replace {}", place.display())))?;
     }
     let moved = std::fs::rename(fresh.path().join("source"), &place);
     moved.map_err(Error::io(format!("move the source to {}", place.display())))?;
     Ok(place)
+}
+
+/// Whether anything below a directory was modified after a time, or cannot be read.
+fn was_written(dir: &Path, after: SystemTime) -> bool {
+    let is_newer = |entry: std::fs::DirEntry| match entry.metadata() {
+        _ if entry.file_name() == ".git" => false,
+        Ok(meta) => {
+            meta.modified().is_ok_and(|time| time > after)
+                || meta.is_dir() && was_written(&entry.path(), after)
+        }
+        Err(_) => true,
+    };
+    std::fs::read_dir(dir).map_or(true, |mut entries| entries.any(|entry| entry.map_or(true, is_newer)))
 }
 
 /// The output of a command of git.

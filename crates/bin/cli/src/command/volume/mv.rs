@@ -174,7 +174,9 @@ async fn cancel_move(volume: &str, context: &Context) -> Result<()> {
     let moves = list(context).await?;
     let name =
         moves.iter().find(|(_, status)| status.is_moving(volume)).map_or(volume, |(name, _)| name.as_str());
-    if matches!(inspect(name, context).await?.phase, MovePhase::Starting | MovePhase::Cleaning) {
+    let phase = inspect(name, context).await?.phase;
+    let was_active = phase.is_active();
+    if matches!(phase, MovePhase::Starting | MovePhase::Cleaning) {
         return Err(Error::invalid(format!(
             "cancel the move of volume {volume}: its services already use the new node. Move it back afterwards"
         )));
@@ -184,6 +186,11 @@ async fn cancel_move(volume: &str, context: &Context) -> Result<()> {
     while begun.elapsed() < CANCEL_TIMEOUT {
         match inspect(name, context).await {
             Ok(status) if status.phase.is_active() => tokio::time::sleep(POLL_INTERVAL).await,
+            Ok(status) if status.phase == MovePhase::Succeeded && was_active => {
+                return Err(Error::invalid(format!(
+                    "cancel the move of volume {volume}: it has succeeded meanwhile"
+                )));
+            }
             Err(error) if !error.is_not_found() => return Err(error),
             _ => {
                 table::line(volume);

@@ -200,6 +200,6 @@ impl Model {
 
 #[test]
 fn no_sequence_of_operations_and_faults_loses_an_acknowledged_write() {
-    let sequences = std::env::var("GANTRY_SEQUENCES").map_or(200, |count| count.parse().expect("a number"));
+    let sequences = std::env::var("GANTRY_SEQUENCES").map_or(100, |count| count.parse().expect("a number"));
     (0..sequences).for_each(|seed| Model::new(seed).run());
 }

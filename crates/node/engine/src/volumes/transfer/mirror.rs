@@ -29,6 +29,8 @@ pub struct Mirror {
     /// Holds files between their old name and their new one.
     parked: Root,
     key: Key,
+    /// The sender's last header.
+    header: Vec<u8>,
     /// The sender's last listing. The copy has these names.
     tree: Tree,
     /// By the sender's ids, so that a renamed file is not copied again.
@@ -58,10 +60,11 @@ fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
 impl Mirror {
     /// Creates a copy in two empty directories of one file system. `key` must be random.
     pub fn new(data: Root, parked: Root, key: [u8; 16]) -> Self {
-        Self { data, parked, key, tree: Tree::new(), contents: HashMap::new() }
+        Self { data, parked, key, header: Vec::new(), tree: Tree::new(), contents: HashMap::new() }
     }
 
     /// Receives one pass, and does not wait for the disk. `on_header` is called before anything is written.
+    /// If the header differs from that of the last pass, no timestamp is trusted, and all files are compared again.
     pub fn receive(
         &mut self,
         stream: impl Read + Write,
@@ -71,7 +74,12 @@ impl Mirror {
     ) -> Result<()> {
         let mut wire = Wire::new(stream);
         require(wire.has_entry()?, "no header")?;
-        on_header(&wire.bytes(MAX_HEADER_BYTES)?)?;
+        let header = wire.bytes(MAX_HEADER_BYTES)?;
+        on_header(&header)?;
+        if header != self.header {
+            self.contents.values_mut().for_each(|content| content.version = None);
+            self.header = header;
+        }
         let listed = wire.tree()?;
         let (needed, present) = (allocated(&listed), self.contents.values().flat_map(|it| &it.segments));
         check_space(&self.data, needed.saturating_sub(sum(present.map(|segment| segment.len))))?;

@@ -13,6 +13,8 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
+/// Both sides keep the listing in memory. This is enough for about five million files.
+pub(super) const MAX_LISTING_BYTES: u64 = 1 << 30;
 /// Each node gives a volume its own label when a container starts.
 const SELINUX_LABEL: &str = "security.selinux";
 
@@ -93,7 +95,7 @@ fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 pub(super) fn scan(top: &Root, settled_before: i64) -> Result<Tree> {
     let own = open(top, b"", OFlags::PATH).and_then(|file| inspect(&file, settled_before));
     let mut tree = Tree::from([(Vec::new(), Arc::new(own.map_err(failed("inspect", b""))?))]);
-    let mut pending: Vec<Vec<u8>> = vec![Vec::new()];
+    let (mut pending, mut bytes): (Vec<Vec<u8>>, usize) = (vec![Vec::new()], 0);
     while let Some(parent) = pending.pop() {
         let listed = open(top, &parent, OFlags::RDONLY | OFlags::DIRECTORY)
             .and_then(|dir| root::list_dir(dir.as_fd()).map(|names| (dir, names)));
@@ -107,6 +109,14 @@ pub(super) fn scan(top: &Root, settled_before: i64) -> Result<Tree> {
             };
             let found = open(&dir, &name, OFlags::PATH).and_then(|file| inspect(&file, settled_before));
             let Some(inode) = unless_gone(found).map_err(failed("inspect", &path))? else { continue };
+            // With hard links, a container can multiply large attributes without using the disk.
+            let xattrs = inode.attributes.xattrs.iter().map(|(name, value)| name.len() + value.len());
+            bytes += size_of::<Inode>() + path.len() + xattrs.sum::<usize>();
+            if bytes as u64 > MAX_LISTING_BYTES {
+                return Err(failed("list", &path)(io::Error::other(
+                    "there are more files than one move can copy",
+                )));
+            }
             if inode.kind == Kind::Directory {
                 pending.push(path.clone());
             }

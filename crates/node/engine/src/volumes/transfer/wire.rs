@@ -1,7 +1,7 @@
 //! The encoding of a pass. Numbers have eight bytes, little-endian, and byte strings follow their length. Everything
 //! that is read is checked here.
 
-use super::tree::{Attributes, FileId, Inode, Kind, Tree, split};
+use super::tree::{Attributes, FileId, Inode, Kind, MAX_LISTING_BYTES, Tree, split};
 use super::{Result, TransferError};
 use gantry_linux::root::FileTime;
 use ring::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
@@ -26,8 +26,6 @@ pub(super) const SECTOR_SIZE: u64 = 512;
 pub(super) const MAX_PATH_LEN: u64 = 4095;
 /// `XATTR_SIZE_MAX`. It also limits messages.
 const MAX_VALUE_LEN: u64 = 64 << 10;
-/// The receiver keeps the listing in memory. This is enough for about five million files.
-const MAX_LISTING_BYTES: u64 = 1 << 30;
 const BUFFER_SIZE: usize = 64 << 10;
 
 pub(super) type Key = [u8; 16];

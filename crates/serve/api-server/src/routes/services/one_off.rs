@@ -124,8 +124,15 @@ async fn forward(
     resolved: &Resolved,
 ) -> Result<OneOffCreated, ApiError> {
     if let Some(container) = &resolved.body.service.task_template.container_spec {
+        // The node would tag the image with its name, which the client may not be allowed to do.
+        let image = if container.image_id.is_empty() { container.image.clone() } else { String::new() };
         let connection = daemon.cluster.connect(node.id.as_str()).await?;
-        post::<()>(connection, EnsureImages::OPERATION.path, encode(container)?).await?;
+        post::<()>(
+            connection,
+            EnsureImages::OPERATION.path,
+            encode(&ContainerSpec { image, ..container.clone() })?,
+        )
+        .await?;
     }
     let mut connection = daemon.cluster.connect(node.id.as_str()).await?;
     forwarded_identity::forward_identity(&daemon.authorizer, principal, &mut connection).await?;

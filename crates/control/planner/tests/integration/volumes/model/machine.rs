@@ -240,7 +240,11 @@ impl Model {
     }
 
     fn copy(&mut self, target: &NodeId, part: &MoveAssignment, event: MoveEvent) {
-        if self.machines[&part.peer].is_cut_off {
+        // The source refuses the final pass while a container has the volume mounted.
+        let source = &self.machines[&part.peer];
+        let mut mounted = source.containers.values().filter(|it| it.is_running()).flat_map(|it| &it.volumes);
+        let is_mounted = mounted.any(|own| part.volumes.iter().any(|it| it.name == own.name));
+        if source.is_cut_off || (is_mounted && event == MoveEvent::Synced) {
             return;
         }
         for volume in &part.volumes {
