@@ -140,6 +140,11 @@ fn there_and_back(nodes: &Nodes) {
         assert_eq!(nodes.docker(target).ok("volume inspect --format {{.Labels.team}} data"), "shop");
         await_single_copy(nodes, target);
     }
+    let backup = nodes.docker(1).try_run(["run", "--rm", "-v", "data:/data", "sample:1", "true"]);
+    assert!(
+        backup.err.contains(&format!("services have the volume data on node {}", nodes.hostname(2))),
+        "{backup:?}"
+    );
 }
 
 fn postgres(nodes: &Nodes) {
@@ -300,9 +305,8 @@ fn drain(nodes: &Nodes) {
     sh(nodes, "touch /anonymous/row");
     wait::until("both volumes are recorded and reported", WAIT_TIMEOUT, || {
         let records = nodes.cli(1).ok("volume ls --cluster -q");
-        let volumes =
-            nodes.docker(1).get(&format!("nodes/{}", nodes.hostname(2)))?["GantryVolumes"].to_string();
-        wait::that(records.lines().count() == 2 && volumes.matches("Data").count() == 2, records)
+        let refusal = nodes.cli(1).fails(&command(nodes, "", 2)).err;
+        wait::that(records.lines().count() == 2 && refusal.contains("it is already on node"), refusal)
     });
     let drain =
         |node: usize| format!("node update --availability drain --move-volumes {}", nodes.hostname(node));

@@ -93,6 +93,10 @@ fn stop_and_start(bench: &Fixture) {
         bench.nodes.try_from_outside("http://NODE1:8080/")
     });
     assert_eq!(bench.done(&["ps", "-aq"]), id);
+    bench.done(&["pause"]);
+    await_containers(bench, "0/1");
+    bench.done(&["unpause"]);
+    await_containers(bench, "1/1");
     assert_eq!(docker.list("tasks").map(|tasks| tasks.len()), Ok(1));
 }
 

@@ -16,8 +16,10 @@ pub const CASES: &[Case<Fixture>] = &[
 const BIN: &str = "/usr/lib/postgresql/15/bin";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
+type Operation = fn(&mut Database<'_>);
+
 /// Each leaves the database running, or about to. A sequence has all of them, in a random order.
-const OPERATIONS: &[(&str, fn(&mut Database<'_>))] = &[
+const OPERATIONS: &[(&str, Operation)] = &[
     ("change", |db| db.up(&db.key.clone())),
     ("rename", |db| db.up(&format!("db{}", db.version))),
     ("change and roll back", |db| {

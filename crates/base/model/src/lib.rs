@@ -21,6 +21,7 @@ pub mod http_ingress;
 pub mod id;
 pub mod job;
 pub mod json;
+mod lifecycle;
 pub mod list;
 pub mod load;
 pub mod names;

@@ -195,6 +195,11 @@ impl Task {
         self.status.condition == Some(TaskCondition::Unhealthy) && !self.status.state.is_terminal()
     }
 
+    /// Whether a user has paused its container.
+    pub fn is_paused(&self) -> bool {
+        self.status.condition == Some(TaskCondition::Paused) && !self.status.state.is_terminal()
+    }
+
     /// Whether its program has run, or may start at any moment.
     pub fn may_have_run(&self) -> bool {
         match self.status.state {
@@ -298,6 +303,8 @@ string_enum! {
     TaskCondition, "task condition":
     /// It runs, and its health check fails.
     Unhealthy = "unhealthy",
+    /// A user has paused it.
+    Paused = "paused",
     /// A user has stopped or removed it.
     Stopped = "stopped",
     /// Its program could not be started, and so has written nothing.

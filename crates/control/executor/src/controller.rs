@@ -334,6 +334,8 @@ impl Controller {
     fn condition_of(&self, view: &ContainerView) -> Option<(TaskCondition, String)> {
         if self.stays_stopped(view) {
             Some((TaskCondition::Stopped, format!("a user has stopped container {}", view.name)))
+        } else if view.state.status == ContainerStatus::Paused && !self.engine.containers.is_held(&view.id) {
+            Some((TaskCondition::Paused, format!("a user has paused container {}", view.name)))
         } else if is_unhealthy(view) {
             Some((TaskCondition::Unhealthy, unhealthy(view).to_string()))
         } else {

@@ -46,7 +46,7 @@ enum MoveError {
     #[error("no current move sends volume {0} from this node to that one")]
     NotAllowed(String),
     #[error(
-        "container {container} uses volume {volume}, and is no part of a service. Remove that container first"
+        "container {container} uses volume {volume}, and is no part of a service. Remove it first, with `gantry --node NODE rm {container}` for the node that has the volume"
     )]
     PlainContainer { volume: String, container: String },
     #[error("the source refuses: {0}")]

@@ -18,6 +18,7 @@ use gantry_model::secret::{Config, Secret};
 use gantry_model::service::{ContainerSpec, NetworkAttachmentConfig, Service, ServiceMode, ServiceSpec};
 use gantry_model::task_volume::Replica;
 use gantry_model::time::Time;
+use gantry_resources::Resource as _;
 use gantry_resources::application::LABEL_STACK;
 use gantry_resources::release::Release;
 use gantry_resources::volume::Volume;
@@ -402,4 +403,22 @@ fn leaves_stale_copy(
 
 fn has_recorded_data(node: &Node, name: &str, bound: &Volume) -> bool {
     !bound.id.is_empty() && data_id(node, name) == Some(bound.id.as_str())
+}
+
+/// Returns the changes that give a restored state the present records and moves of volumes. A restore moves no data,
+/// so an old record would lead a service to a stale copy. The record of a volume that was removed since stays only for
+/// a restored service, which then waits instead of starting empty.
+pub fn keep_records(restored: &State, present: &State) -> Vec<Change> {
+    let kinds = [Volume::KIND, VolumeMove::KIND].map(|kind| present.resources().of_kind(kind));
+    let records = kinds.into_iter().flat_map(|table| table.iter()).map(|stored| &stored.raw);
+    let changed = records.filter(|record| restored.resources().raw(&record.key()) != Some(*record));
+    let changes = changed.flat_map(|record| {
+        [Change::delete(ObjectRef::Resource(record.key())), Change::force(record.clone().into())]
+    });
+    let removed = restored.resources().all::<Volume>().filter(|record| {
+        present.resources().raw(&record.raw.key()).is_none()
+            && volume_record(restored, &record.metadata.name).is_empty()
+    });
+    let removals = removed.map(|record| Change::delete(ObjectRef::Resource(record.raw.key())));
+    crate::upgrade::encode(restored, changes.chain(removals).collect())
 }

@@ -7,12 +7,10 @@
 
 pub mod pin;
 
-use crate::change::Change;
 use crate::constraint::Constraints;
 use crate::draft::Draft;
 use crate::eligibility::is_open;
 use crate::index::{holds_resources, is_live, is_placed};
-use crate::object::ObjectRef;
 use crate::resource::Typed;
 use crate::state::State;
 use crate::table::Handle;
@@ -565,16 +563,4 @@ fn observe_volume(draft: &mut Draft<'_>, task: &Task, need: &Need) {
         // node its own volume of this name. Every replica keeps the one that it uses.
         put(draft, &Volume::replica_record(&need.name, &task.service_name, task.slot), &here);
     }
-}
-
-/// Returns the changes that give a restored state the present records and moves of volumes. A restore moves no data,
-/// so an old record would lead a service to a stale copy.
-pub fn keep_records(restored: &State, present: &State) -> Vec<Change> {
-    let kinds = [Volume::KIND, VolumeMove::KIND].map(|kind| present.resources().of_kind(kind));
-    let records = kinds.into_iter().flat_map(|table| table.iter()).map(|stored| &stored.raw);
-    let changed = records.filter(|record| restored.resources().raw(&record.key()) != Some(*record));
-    let changes = changed.flat_map(|record| {
-        [Change::delete(ObjectRef::Resource(record.key())), Change::force(record.clone().into())]
-    });
-    crate::upgrade::encode(restored, changes.collect())
 }

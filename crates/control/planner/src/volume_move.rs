@@ -249,7 +249,11 @@ pub fn report(state: &State, node: &NodeId, report: &MoveReport) -> Vec<Change> 
         (MoveEvent::Synced, MovePhase::Syncing) => advance(MovePhase::Publishing),
         (MoveEvent::Failed(reason), phase) if phase < MovePhase::Starting => {
             let reason: String = reason.chars().filter(|c| !c.is_control()).take(MAX_REASON_LEN).collect();
-            abort(state, item.status, &format!("on node {}: {reason}", hostname(state, node)))
+            abort(
+                state,
+                item.status,
+                &format!("the target, node {}, reports: {reason}", hostname(state, node)),
+            )
         }
         _ => None,
     };

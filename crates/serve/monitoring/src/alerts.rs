@@ -134,6 +134,8 @@ pub struct Alerts {
 /// The services at the last evaluation.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ServiceCounts {
+    /// Those that a user has stopped. They are not counted otherwise.
+    pub(crate) stopped: usize,
     pub(crate) all: usize,
     /// Those whose desired tasks are all running or have finished.
     pub(crate) complete: usize,

@@ -94,6 +94,7 @@ pub async fn report(monitor: &Monitor) -> StatusReport {
             ready_nodes: state.nodes().iter().filter(|node| node.status.state == NodeState::Ready).count(),
             services: services.all,
             complete_services: services.complete,
+            stopped_services: services.stopped,
         });
     }
     report.status = OverallStatus::new(&report.alerts, &report.unknown);

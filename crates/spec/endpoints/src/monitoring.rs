@@ -84,10 +84,13 @@ pub struct ClusterSummary {
     pub nodes: usize,
     /// How many of them are ready.
     pub ready_nodes: usize,
-    /// The number of services, without jobs that have containers only during a run.
+    /// The number of services, without stopped ones, and without jobs that have containers only during a run.
     pub services: usize,
     /// How many of them have all their tasks running or finished.
     pub complete_services: usize,
+    /// The number of services that were stopped or scaled to zero by a user.
+    #[serde(default)]
+    pub stopped_services: usize,
 }
 
 /// A problem that needs attention.

@@ -1,11 +1,7 @@
 //! Whether the containers of a service behave as in Docker Swarm or as under Docker Compose.
 
-use super::{Service, ServiceSpec};
-use crate::handover::Handover;
-use crate::http_ingress::all_labels;
-use crate::string_enum::{UnknownVariant, string_enum};
-use crate::task::Task;
-use crate::{function, job};
+use super::Service;
+use crate::string_enum::string_enum;
 
 /// The service label that sets the [`Lifecycle`].
 pub const LIFECYCLE_LABEL: &str = "gantry.lifecycle";
@@ -25,21 +21,6 @@ string_enum! {
 }
 
 impl Lifecycle {
-    /// Reads the label. Jobs, functions and services that hand over state have their own rules for ending containers,
-    /// which build on Swarm's.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the label has an unknown value.
-    pub fn from_spec(spec: &ServiceSpec) -> Result<Self, UnknownVariant> {
-        let Some(label) = spec.labels.get(LIFECYCLE_LABEL) else { return Ok(Self::Swarm) };
-        let has_own_rules = spec.mode.is_job()
-            || job::is_job(spec)
-            || all_labels(spec).any(|(key, _)| function::is_label(key))
-            || Handover::from_spec(spec).is_ok_and(|handover| handover.state.is_some());
-        label.parse().map(|lifecycle| if has_own_rules { Self::Swarm } else { lifecycle })
-    }
-
     /// Whether Compose's rules apply.
     pub fn is_compose(self) -> bool {
         self != Self::Swarm
@@ -50,10 +31,5 @@ impl Service {
     /// The lifecycle of its current spec.
     pub fn lifecycle(&self) -> Lifecycle {
         self.spec.task_template.lifecycle
-    }
-
-    /// Whether a task is from before the service was stopped. It is kept only for its log.
-    pub fn has_stopped(&self, task: &Task) -> bool {
-        task.spec_version < self.start_version || self.spec.is_stopped()
     }
 }

@@ -57,9 +57,11 @@ fn headline(report: &StatusReport, firing: &[&Alert]) -> String {
         silenced => format!("{alerts} {silenced} silenced."),
     };
     match report.cluster {
-        Some(ClusterSummary { nodes, ready_nodes, services, complete_services }) => {
+        Some(ClusterSummary { nodes, ready_nodes, services, complete_services, stopped_services }) => {
+            let stopped =
+                if stopped_services > 0 { format!(", {stopped_services} stopped") } else { String::new() };
             format!(
-                "{alerts} {ready_nodes}/{nodes} nodes ready, {complete_services}/{services} services complete."
+                "{alerts} {ready_nodes}/{nodes} nodes ready, {complete_services}/{services} services complete{stopped}."
             )
         }
         None if report.is_worker => {
@@ -122,7 +124,13 @@ mod tests {
             status: OverallStatus::new(&alerts, &unknown),
             alerts,
             unknown,
-            cluster: Some(ClusterSummary { nodes: 3, ready_nodes: 3, services: 2, complete_services: 2 }),
+            cluster: Some(ClusterSummary {
+                nodes: 3,
+                ready_nodes: 3,
+                services: 2,
+                complete_services: 2,
+                stopped_services: 0,
+            }),
             is_worker: false,
         }
     }
@@ -154,6 +162,13 @@ CRITICAL ContainerFails: web on node2 (since 5 minutes ago)
         let many = render(&report(&[Severity::Warning; 12], &[]), now);
         let more = "2 more (ContainerFails/web, ContainerFails/web). To list all: `gantry alert ls`\n";
         assert!(many.ends_with(more), "{many}");
+    }
+
+    #[test]
+    fn stopped_services_are_counted_apart() {
+        let mut report = report(&[], &[]);
+        report.cluster.as_mut().unwrap().stopped_services = 1;
+        assert!(render(&report, Timestamp::UNIX_EPOCH).ends_with("2/2 services complete, 1 stopped.\n"));
     }
 
     #[test]

@@ -40,6 +40,7 @@ pub struct ServiceState {
     /// Those of them that wait for the restart delay.
     restarting: usize,
     lost: usize,
+    paused: usize,
     unhealthy: usize,
     stopped_by_user: usize,
     is_compose: bool,
@@ -147,6 +148,7 @@ impl ServiceState {
             restarted: count(&|task| task.restart_count > 0),
             restarting: count(&|task| task.restart_count > 0 && task.status.state < TaskState::Starting),
             lost: count(&is_lost),
+            paused: count(&Task::is_paused),
             unhealthy: count(&Task::is_unhealthy),
             stopped_by_user: count(&Task::is_stopped_by_user),
             is_compose,
@@ -211,6 +213,8 @@ impl ServiceState {
     pub fn timeout_verdict(&self) -> Option<&'static str> {
         if self.stopped_by_user > 0 {
             Some("it was stopped during the deployment")
+        } else if self.paused > 0 {
+            Some("it is paused, and `gantry compose unpause` lets it continue")
         } else if self.lost > 0 {
             Some("its node is down")
         } else if self.unhealthy > 0 {

@@ -63,7 +63,7 @@ fn starts(state: &State, task: &Task) -> bool {
         && answers(state, &task.node_id)
 }
 
-/// Whether a task gets requests if no other does. Either it is unhealthy, which may be the fault of its check. Or its
+/// Whether a task gets requests if no other does. Either it is paused, or unhealthy, which may be the fault of its check. Or its
 /// node does not answer, but a container outlives its daemon: then it serves until another one runs.
 pub fn is_fallback(state: &State, task: &Task) -> bool {
     let is_silent = |node: &Node| node.status.state == NodeState::Down && !node.status.gone;
@@ -72,7 +72,9 @@ pub fn is_fallback(state: &State, task: &Task) -> bool {
             && task.desired_state <= TaskState::Shutdown
             && !task.is_stopped_by_user()
     } else {
-        task.is_unhealthy() && task.desired_state <= TaskState::Complete && answers(state, &task.node_id)
+        (task.is_unhealthy() || task.is_paused())
+            && task.desired_state <= TaskState::Complete
+            && answers(state, &task.node_id)
     }
 }
 

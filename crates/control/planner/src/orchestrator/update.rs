@@ -17,10 +17,13 @@ use crate::allocator::lacks_ingress_address;
 use crate::draft::{Draft, host_ports, template_of};
 use crate::index::wanted;
 use crate::scheduler::{waits_for_port, waits_for_quota};
+use crate::state::State;
 use crate::status::is_up_to_date;
 use crate::{validate, volume};
+use gantry_model::container::Mount;
 use gantry_model::service::{FailureAction, Service, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
 use gantry_model::task::{PendingCause, Task, TaskState};
+use gantry_resources::application::LABEL_STACK;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,7 +74,7 @@ pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
     if let Some(failed) = too_many_failures(service, &config, slots) {
         let cause = format!("due to failure or early termination of task {failed}");
         let may_roll_back = config.failure_action() == FailureAction::Rollback && !is_rolling_back(service);
-        return match may_roll_back.then(|| rollback_hazard(service, slots)).flatten() {
+        return match may_roll_back.then(|| rollback_hazard(&draft.state, service, slots)).flatten() {
             None => react_to_failure(draft, service, &config, &cause),
             Some(_) if dirty.is_empty() && all_recovered(draft, slots, config.monitor()) => {
                 complete(draft, service)
@@ -219,7 +222,11 @@ fn too_many_failures(
 }
 
 /// Returns why a service with Compose's lifecycle must not be rolled back automatically, if it must not.
-fn rollback_hazard(service: &Service, slots: &BTreeMap<SlotKey, Slot>) -> Option<&'static str> {
+fn rollback_hazard(
+    state: &State,
+    service: &Service,
+    slots: &BTreeMap<SlotKey, Slot>,
+) -> Option<&'static str> {
     let previous = service.previous_spec.as_deref().filter(|_| service.lifecycle().is_compose())?;
     let previous = Service { spec: previous.clone(), ..Service::default() };
     let template = template_of(&previous);
@@ -231,11 +238,31 @@ fn rollback_hazard(service: &Service, slots: &BTreeMap<SlotKey, Slot>) -> Option
         match old {
             Some(old) if wanted(old) && old.status.state == TaskState::Running => None,
             Some(old) if has_finished(old) => Some("the old version would run a second time"),
+            Some(old) if was_migrated(state, service, old) => {
+                Some("the new version of another service has written to its data")
+            }
             _ if writes_data(service) && !last_writer.as_ref().is_some_and(is_old) => {
                 Some("the new version may have written to its data")
             }
             _ => None,
         }
+    })
+}
+
+/// Whether another service of the application was changed, and has run on the data of `old` since that was created.
+fn was_migrated(state: &State, service: &Service, old: &Task) -> bool {
+    let Some(application) = service.spec.labels.get(LABEL_STACK) else { return false };
+    let is_shared = |written: &Mount| {
+        written.is_writable_data() && old.spec.mounts().iter().any(|own| own.source == written.source)
+    };
+    state.services_of_stack(application).filter(|other| other.id != service.id).any(|other| {
+        let Some(previous) = &other.previous_spec else { return false };
+        state.tasks_of_service(&other.id).any(|task| {
+            task.created_at > old.created_at
+                && task.may_have_run()
+                && task.spec.container_spec != previous.task_template.container_spec
+                && task.spec.mounts().iter().any(is_shared)
+        })
     })
 }
 

@@ -352,7 +352,10 @@ fn reports_of_another_move_node_or_phase_do_not_count() {
     cluster.report(&node(2), &earlier, MoveEvent::Synced);
     assert_eq!(cluster.status().phase, MovePhase::Copying);
     cluster.report(&node(2), &earlier, MoveEvent::Failed("disk full".into()));
-    assert_eq!(cluster.finish().message, "on node host2: disk full. The data stays on node host1");
+    assert_eq!(
+        cluster.finish().message,
+        "the target, node host2, reports: disk full. The data stays on node host1"
+    );
     cluster.start("data", node(2)).expect("a move");
     cluster.until(|phase| phase == MovePhase::Syncing);
     let current = cluster.status().id;

@@ -326,3 +326,23 @@ fn a_task_that_has_waited_for_its_node_starts_after_the_old_one() {
     });
     assert!(world.state.task(&old).is_some_and(|old| old.status.state.is_terminal()), "{}", world.table());
 }
+
+#[test]
+fn a_restore_brings_back_the_record_of_a_removed_volume_only_for_a_service() {
+    let mut world = World::new(1);
+    let [used, unused] = ["used", "unused"].map(|name| run(&mut world, with_volumes(name, 1, &[name])));
+    world.remove(&unused);
+    world.steps(8);
+    let backup = world.state.clone();
+    world.remove(&used);
+    world.steps(8);
+    for name in ["used", "unused"] {
+        world.remove_resource(Volume::KIND, name).expect("no service uses it");
+    }
+    let present = std::mem::replace(&mut world.state, backup);
+    world.apply(&usage::keep_records(&world.state, &present));
+    assert_eq!(
+        Vec::from_iter(world.state.resources().all::<Volume>().map(|it| it.metadata.name.as_str())),
+        ["used"]
+    );
+}

@@ -294,7 +294,7 @@ impl Containers {
         self.index.find(reference).is_ok_and(|container| container.record().start_refusal.is_some())
     }
 
-    /// Waits until `holds` accepts a container. It is asked at once, and after each start, exit and change of health,
+    /// Waits until `holds` accepts a container. It is asked at once, and after each start, pause, exit and change of health,
     /// but never in the middle of an operation.
     ///
     /// # Errors
@@ -346,6 +346,7 @@ impl Containers {
             this.freeze(&container).await?;
             container.step(Step::Paused, "pause")?;
             this.index.event(&container, "pause", &[]);
+            container.life.send_modify(|_| {});
             this.index.save(&container).await
         })
         .await
@@ -364,7 +365,6 @@ impl Containers {
             this.thaw(&container).await?;
             container.step(Step::Unpaused, "unpause")?;
             this.index.event(&container, "unpause", &[]);
-            // Its health counts again.
             container.life.send_modify(|_| {});
             this.index.save(&container).await
         })

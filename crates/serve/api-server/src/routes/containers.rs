@@ -18,8 +18,10 @@ use gantry_auth::{PinnedId, Principal, admission};
 use gantry_engine::{CreateRequest, UpdateRequest};
 use gantry_executor::LABEL_TASK_ID;
 use gantry_http_server::{ApiError, JsonWithWarnings, Reply, RequestContext, stream};
+use gantry_model::container::MountSource;
 use gantry_model::container::{ContainerStatus, ReadOnlyDepth, Resources, StopTimeout};
 use gantry_rbac::{Kind, Operation, Verb};
+use gantry_resources::volume::Volume;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -163,10 +165,30 @@ async fn create(
         networks: endpoints.map(read).collect::<Result<_, Invalid>>()?,
         files: Vec::new(),
     };
+    warnings.extend(volumes_elsewhere(&daemon, &principal, &request));
     let created = admission::container::create(&daemon.authorizer, &principal, request).await?;
     let warnings = created.warnings.into_iter().chain(warnings).collect();
     let answer = CreateResponse { id: created.id.to_string(), warnings };
     stream::with_status(StatusCode::CREATED, &answer)
+}
+
+/// Warns of volumes that services have on another node. A backup script would otherwise archive an empty one. Only a
+/// manager knows them.
+fn volumes_elsewhere(daemon: &Daemon, principal: &Principal, request: &CreateRequest) -> Vec<String> {
+    let names = request.spec.mounts.iter().filter_map(|mount| match &mount.source {
+        MountSource::Volume { name, .. } => Some(name),
+        _ => None,
+    });
+    let warning = |name: &String| {
+        let state = daemon.cluster.known_state().filter(|_| principal.is_unlimited())?;
+        let bound = state.resources().get::<Volume>(name).filter(|record| !record.spec.provisional)?;
+        let node = state.node(&bound.spec.node_id).filter(|node| node.id != daemon.cluster.info().node_id)?;
+        let host = &node.description.hostname;
+        Some(format!(
+            "services have the volume {name} on node {host}. This container gets another volume of that name. To use theirs, run it with `gantry --node {host}`"
+        ))
+    };
+    names.filter_map(warning).collect()
 }
 
 /// A container that names its networks only as endpoints is in these alone, unless it has links. The default network would lead out of an internal one.

@@ -54,9 +54,12 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         let mut counts = ServiceCounts::default();
         for service in state.persistent_services() {
             let status = service_status(&state, service);
-            counts.all += 1;
-            counts.complete +=
-                usize::from(status.running_tasks + status.finished_tasks >= status.desired_tasks);
+            let is_stopped = service.spec.is_stopped();
+            counts.all += usize::from(!is_stopped);
+            counts.stopped += usize::from(is_stopped);
+            counts.complete += usize::from(
+                !is_stopped && status.running_tasks + status.finished_tasks >= status.desired_tasks,
+            );
             alerts.extend(service_alert(&state, service, &status, &loops, rules, now));
         }
         *monitor.alerts.service_counts.lock() = Some(counts);
@@ -335,14 +338,21 @@ fn missing(
         return None;
     }
     let severity = if running == 0 { Severity::Critical } else { Severity::Warning };
-    let summary = format!("Of {name} {running} of {replicas} containers run.{reason}");
+    let summary = format!("Service {name} has {running} of {replicas} containers ready.{reason}");
     let latest = latest_tasks(state, service);
-    let has_ended = |task: &&Task| task.is_stopped_by_user() || task.status.state.is_terminal();
     let advice = if latest.iter().any(|task| task.is_unhealthy()) {
         format!(
             "An unhealthy container is not restarted. Check its log: `gantry service logs --tail 50 {name}`"
         )
-    } else if service.lifecycle().is_compose() && latest.iter().any(has_ended) {
+    } else if latest.iter().any(|task| task.is_paused()) {
+        "Let it continue in the application's directory: `gantry compose unpause`".to_owned()
+    } else if latest.iter().any(|task| task.status.state == TaskState::Failed)
+        && service.lifecycle().is_compose()
+    {
+        format!(
+            "Check its log with `gantry service logs --tail 50 {name}`, fix the cause, and run `gantry up`"
+        )
+    } else if latest.iter().any(|task| task.is_stopped_by_user()) {
         "Start it again in the application's directory: `gantry compose start`".to_owned()
     } else {
         format!("See what the others wait for: `gantry service ps --no-trunc {name}`")

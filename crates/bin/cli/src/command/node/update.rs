@@ -42,6 +42,19 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         if !is_drain {
             return Err(Error::invalid("--move-volumes needs --availability drain"));
         }
+        let tasks = live_tasks(&arguments.node, context).await?;
+        let pinned: BTreeSet<&str> = tasks
+            .iter()
+            .filter(|task| !pinned_paths(task).is_empty())
+            .map(|task| task.text("GantryServiceName"))
+            .collect();
+        if !pinned.is_empty() {
+            return Err(Error::invalid(format!(
+                "node {} was not drained, because these services have host paths on it, which cannot move: {}. Stop them with `gantry compose stop`, or copy the paths and name another node in deploy.placement.constraints",
+                arguments.node,
+                Vec::from_iter(pinned).join(", ")
+            )));
+        }
         mv::evacuate(&arguments.node, context).await?;
     }
     // This is only for a warning, and the user may not be allowed to read tasks.
@@ -59,18 +72,21 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         );
         bound.iter().for_each(|service| eprintln!("  {service}"));
         eprintln!(
-            "To run them elsewhere, repeat the command with --move-volumes, or use `gantry volume move VOLUME NODE`."
+            "To run them elsewhere, repeat the command with --move-volumes, or use `gantry volume move VOLUME NODE`. Host paths must be copied by hand."
         );
     }
     Ok(())
 }
 
+async fn live_tasks(node: &str, context: &Context) -> Result<Vec<Value>> {
+    let query = Query::new().filters(&[format!("node={node}"), "desired-state=running".to_owned()])?;
+    context.client.json(Call::get("/tasks").query(query)).await
+}
+
 /// Returns the services that run on a node and cannot leave it, each with its volumes.
 async fn bound_services(node: &str, context: &Context) -> Result<BTreeSet<String>> {
-    let query = Query::new().filters(&[format!("node={node}"), "desired-state=running".to_owned()])?;
-    let tasks: Value = context.client.json(Call::get("/tasks").query(query)).await?;
     let mut bound = BTreeSet::new();
-    for task in tasks.list("") {
+    for task in &live_tasks(node, context).await? {
         let volumes = task.list("Status.ContainerStatus.GantryVolumes");
         let paths = pinned_paths(task);
         let names = volumes.iter().map(|volume| volume.text("Name"));

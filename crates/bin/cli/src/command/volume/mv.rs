@@ -62,7 +62,7 @@ pub async fn evacuate(node: &str, context: &Context) -> Result<()> {
     loop {
         let mut records = resource::list(Volume::KIND, &[], context).await?;
         records.retain(|it| it.spec.text("NodeID") == found.text("ID") && !it.spec.flag("Provisional"));
-        // Host paths cannot move. The drain lists their services.
+        // Host paths cannot move, and no running service has one here.
         records.retain(|it| Volume::host_path(&it.metadata.name).is_none());
         let left: Vec<String> = records.into_iter().map(|record| record.metadata.name).collect();
         if left.is_empty() {
@@ -70,7 +70,7 @@ pub async fn evacuate(node: &str, context: &Context) -> Result<()> {
         }
         let Some(volume) = left.iter().find(|volume| !tried.contains(*volume)) else {
             return Err(Error::invalid(format!(
-                "node {node} was not drained, because these volumes are still on it: {}. To drain it anyway, leave out --move-volumes",
+                "node {node} was not drained, because these volumes are still on it: {}. `gantry resource rm volume NAME` removes a record whose data is gone. To drain the node anyway, leave out --move-volumes",
                 left.join(", ")
             )));
         };
@@ -136,7 +136,10 @@ async fn follow(volume: &str, context: &Context) -> Result<()> {
         (hostname(status.source.as_str(), context).await, hostname(status.target.as_str(), context).await);
     table::line(&format!("Moving {} from {source} to {target}", status.records.join(", ")));
     if !status.services.is_empty() {
-        table::line(&format!("These services restart there: {}", status.services.join(", ")));
+        table::line(&format!(
+            "These services follow, and those that run restart there: {}",
+            status.services.join(", ")
+        ));
     }
     let mut view = View::new(ProgressOutput::Stdout);
     loop {

@@ -75,6 +75,9 @@ impl Cluster {
         notes.extend(differences(&state, &present));
         let managers = self.store().await?.managers.into_iter().filter(|other| other.index == 0);
         notes.extend(managers.map(|other| absent(&format!("{} ({})", other.hostname, other.addr))));
+        if present.resources().all::<Volume>().next().is_some() {
+            notes.push("Volumes keep their present data. A service that goes back runs its old version on that data.".into());
+        }
         notes.push("All later changes are lost, and jobs may run again. Nodes, join tokens and the swarm's settings stay.".into());
         let recovery = Recovery { url: place.url().to_owned(), may_lose: true, notes };
         if !request.dry_run {
@@ -235,7 +238,7 @@ fn keep_nodes(old: &mut State, present: &State) -> Result<()> {
     record.cluster.feature_version = record.cluster.feature_version.max(old.feature_version());
     changes.push(Change::force(Object::Cluster(Box::new(record))));
     apply(old, &changes)?;
-    let changes = gantry_planner::volume::keep_records(old, present);
+    let changes = gantry_planner::usage::keep_records(old, present);
     apply(old, &changes)
 }
 

@@ -12,7 +12,7 @@ use gantry_model::service::{
 use gantry_model::task::{Task, TaskCondition, TaskState, TaskStatus};
 use gantry_planner::Change;
 use gantry_planner::status::service_status;
-use gantry_resources::application::{Condition, DeploymentState, Recreate};
+use gantry_resources::application::{Condition, Dependency, DeploymentState, Recreate};
 use std::sync::Arc;
 
 /// An application with the service `app`, as `gantry up` would describe it.
@@ -88,6 +88,26 @@ fn an_update_is_rolled_back_if_the_new_version_has_not_run() {
         cluster.world.unpullable.insert("absent".into());
         assert!(cluster.deploy(stateful(image)).failures[0].rolled_back);
         assert_eq!((cluster.image("app"), cluster.world.running(&app).len()), ("db:1", 1));
+    }
+}
+
+#[test]
+fn an_old_version_is_not_started_on_data_that_another_service_has_migrated() {
+    let release = |migration: &str, image: &str| {
+        let mut services = stateful(image);
+        let app = services.get_mut("app").expect("the service");
+        let (key, mut migrate) =
+            component(ServiceSpec { name: "migrate".into(), ..app.spec.clone() }, migration, &[]);
+        migrate.spec.update_config = None;
+        app.depends_on
+            .insert(key.clone(), Dependency { condition: Condition::Completed, ..Dependency::default() });
+        services.insert(key, migrate);
+        services
+    };
+    for (migration, image) in [("migrate:1", "db:1"), ("migrate:2", "typo")] {
+        let (mut cluster, _) = deployed(1, release("migrate:1", "db:1"));
+        assert_eq!(cluster.deploy(release(migration, "typo")).state, DeploymentState::Failed);
+        assert_eq!(cluster.image("app"), image);
     }
 }
 

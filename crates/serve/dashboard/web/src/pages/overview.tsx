@@ -19,7 +19,7 @@ export function Overview() {
   const cluster = status.value?.Cluster;
   const tiles: [string, string, string, boolean][] = [
     ["Nodes", `${ready.length} of ${nodes.value.size}`, to("nodes"), ready.length < nodes.value.size],
-    ["Services", cluster ? `${cluster.CompleteServices} of ${cluster.Services}` : String(all.length), to("services"), !!cluster && cluster.CompleteServices < cluster.Services],
+    ["Services", cluster ? `${cluster.CompleteServices} of ${cluster.Services}${cluster.StoppedServices ? `, ${cluster.StoppedServices} stopped` : ""}` : String(all.length), to("services"), !!cluster && cluster.CompleteServices < cluster.Services],
     ["Applications", String(applications.size), to("applications"), false],
   ];
   return (

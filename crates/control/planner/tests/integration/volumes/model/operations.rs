@@ -13,7 +13,7 @@ use gantry_model::task::{Goal, Task, TaskCondition, TaskState, TaskVolume};
 use gantry_planner::application::{self, Deployer, Submission};
 use gantry_planner::usage::{self, Scope};
 use gantry_planner::volume::pin::Origin;
-use gantry_planner::{Change, Object, ObjectRef, Planner, kinds, upgrade, volume};
+use gantry_planner::{Change, Object, ObjectRef, Planner, kinds, upgrade};
 use gantry_resources::application::{Application, Component, LABEL_DIR, LABEL_SERVICE, LABEL_STACK, Write};
 use gantry_resources::release::Release;
 use gantry_resources::volume::Volume;
@@ -323,7 +323,7 @@ impl Model {
         });
         // After `down`, a user who removes one of two copies has to choose with `volume bind`.
         let is_candidate =
-            |name: &&String| !machine.is_cut_off && !machine.mounts(name) && !(is_down && has_spare_copy);
+            |name: &&String| !(machine.is_cut_off || machine.mounts(name) || is_down && has_spare_copy);
         let names: BTreeSet<String> = machine.volumes.keys().filter(is_candidate).cloned().collect();
         let (changes, users) = usage::release_volumes(&self.world.state, &node(number), &names, Scope::All);
         machine.volumes.retain(|name, _| !names.contains(name) || users.contains_key(name));
@@ -370,7 +370,7 @@ impl Model {
             present.nodes().iter().map(|node| Change::force(Object::Node(Box::new(Node::clone(node)))));
         let changes: Vec<Change> = moves.chain(nodes).collect();
         self.world.state.apply(present.index() + 1, self.world.now, &changes).expect("the present nodes");
-        self.world.apply(&volume::keep_records(&self.world.state, &present));
+        self.world.apply(&usage::keep_records(&self.world.state, &present));
         (self.world.planner, self.deployer) = (Planner::default(), Deployer::default());
         (self.names, self.releases, self.reverted) = (names, releases, self.counter);
         self.stopped_by_user.clear();
