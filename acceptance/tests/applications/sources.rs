@@ -110,14 +110,13 @@ fn data_in_checkout(bench: &Fixture) {
     let gantry = bench.gantry().with("XDG_DATA_HOME", bench.nodes.path("home").display().to_string());
     let deploy = || gantry.fails(&format!("deploy file://{}", bench.nodes.path("app").display())).err;
     for said in [deploy(), deploy()] {
-        assert!(said.contains("writes to /data would be lost") && !said.contains("it is kept in"), "{said}");
+        assert!(said.contains("writes to /data would be lost") && !said.contains("that is kept"), "{said}");
     }
     // An earlier release has allowed such a mount.
     let row = std::fs::File::create(bench.nodes.path("home/gantry/sources/app/row")).expect("a file");
     row.set_modified(std::time::SystemTime::now()).expect("a later time than that of the clone");
-    let said = deploy();
-    let kept = said.lines().find_map(|line| line.split_once("it is kept in ")).expect(&said).1;
-    assert!(std::path::Path::new(kept).join("row").exists());
+    assert!(deploy().contains("that is kept"));
+    assert!(bench.nodes.path("home/gantry/sources/app/row").exists());
 }
 
 fn repository(bench: &Fixture) {

@@ -81,13 +81,8 @@ fn is_cache(labels: &BTreeMap<String, String>) -> bool {
 /// Whether a clean absolute path belongs to the operating system or is a socket, and so is no application's data.
 pub fn is_system_path(path: &str) -> bool {
     let path = path.trim_end_matches('/');
-    // People keep projects in /usr/local and /usr/src.
-    let local =
-        ["/usr/local/", "/usr/src/"].iter().find_map(|prefix| path.strip_prefix(prefix)?.split('/').next());
-    let is_project =
-        local.is_some_and(|name| !["bin", "include", "lib", "libexec", "sbin", "share"].contains(&name));
     SYSTEM_PATHS.contains(&path)
-        || !is_project && SYSTEM_DIRECTORIES.iter().any(|directory| is_below(path, directory))
+        || SYSTEM_DIRECTORIES.iter().any(|directory| is_below(path, directory))
         || is_socket(path)
 }
 
@@ -125,7 +120,10 @@ impl Mount {
     /// a host path that is no system path.
     pub fn is_writable_data(&self) -> bool {
         let is_data = match self.r#type.as_str() {
-            "bind" => !is_system_path(&self.source),
+            // People keep projects in these system directories.
+            "bind" => {
+                ["/usr/local", "/usr/src"].iter().any(|projects| is_application_path(&self.source, projects))
+            }
             _ => {
                 self.is_volume()
                     && !self.volume_options.as_ref().is_some_and(|volume| is_cache(&volume.labels))

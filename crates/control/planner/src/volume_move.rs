@@ -60,8 +60,9 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// How long the source may take to remove its copies.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2 * 60);
-/// After so many restarts of a task on the target, the move has failed.
-const MAX_RESTARTS: u32 = 3;
+/// After so many restarts of a task on the target, the move has failed. With their delays, that is at least a minute
+/// for a service that waits for its database.
+const MAX_RESTARTS: u32 = 7;
 /// How long a move is kept after its end.
 const RETENTION: Duration = Duration::from_secs(60 * 60);
 /// How many characters of a node's error are stored.
@@ -387,6 +388,7 @@ fn after_start(state: &State, item: Move<'_>, is_late: bool) -> Option<Next> {
     let is_waiting = |task: &&Task| {
         // Such a task did not run before the move either, or a user has stopped it since.
         let is_over = task.status.state == TaskState::Shutdown
+            && (!wanted(task) || task.is_stopped_by_user())
             || task.status.state.is_terminal() && task.ended_at < item.metadata.updated_at;
         !matches!(task.status.state, TaskState::Running | TaskState::Complete)
             && !is_over

@@ -11,7 +11,7 @@
 //! With Compose's lifecycle, there is no automatic rollback once the new version may have written data. The update
 //! pauses if old tasks remain or a new one has failed for good, and otherwise lasts until the new tasks run.
 
-use super::restart::{has_finished, starts_again_after_success};
+use super::restart::{has_finished, starts_again_after_success, stopped_by_managers};
 use super::slot::{Occupancy, Slot, SlotKey, Start, fill};
 use crate::allocator::lacks_ingress_address;
 use crate::draft::{Draft, host_ports, template_of};
@@ -23,7 +23,7 @@ use crate::{validate, volume};
 use gantry_model::container::Mount;
 use gantry_model::service::{FailureAction, Service, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
 use gantry_model::task::{PendingCause, Task, TaskState};
-use gantry_resources::application::LABEL_STACK;
+use gantry_resources::application::{Application, LABEL_STACK};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,9 +95,10 @@ pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
     if !running {
         set_status(draft, service, UpdateState::Updating, "update in progress");
     }
+    let has_ended = |task: &Task| task.status.state.is_terminal() && !stopped_by_managers(task);
     // The old task of such a slot goes on. Another new one would be a restart that the policy forbids.
     let (failed, dirty): (Vec<_>, Vec<_>) =
-        dirty.into_iter().partition(|(_, slot)| updated(service, slot).any(has_finished));
+        dirty.into_iter().partition(|(_, slot)| updated(service, slot).last().is_some_and(has_ended));
     if dirty.is_empty() && all_proven(draft, service, slots, config.monitor()) {
         let message = format!(
             "update paused: {} of the new tasks failed, and the restart policy allows no other",
@@ -249,18 +250,22 @@ fn rollback_hazard(
     })
 }
 
-/// Whether another service of the application was changed, and has run on the data of `old` since that was created.
+/// Whether another service of the application was added or changed by the latest deployment, and has run on the
+/// data of `old`.
 fn was_migrated(state: &State, service: &Service, old: &Task) -> bool {
     let Some(application) = service.spec.labels.get(LABEL_STACK) else { return false };
+    let deployment =
+        state.resources().get::<Application>(application).and_then(|it| it.status.deployments.last());
+    let since = old.created_at.max(deployment.map(|it| it.started_at.into()));
     let is_shared = |written: &Mount| {
         written.is_writable_data() && old.spec.mounts().iter().any(|own| own.source == written.source)
     };
     state.services_of_stack(application).filter(|other| other.id != service.id).any(|other| {
-        let Some(previous) = &other.previous_spec else { return false };
+        let previous = other.previous_spec.as_ref().map(|spec| &spec.task_template.container_spec);
         state.tasks_of_service(&other.id).any(|task| {
-            task.created_at > old.created_at
+            task.created_at >= since
                 && task.may_have_run()
-                && task.spec.container_spec != previous.task_template.container_spec
+                && Some(&task.spec.container_spec) != previous
                 && task.spec.mounts().iter().any(is_shared)
         })
     })
@@ -279,7 +284,7 @@ fn may_recover(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
 /// Whether the current task of each slot has run for the monitor period, whatever has failed before.
 fn all_recovered(draft: &mut Draft<'_>, slots: &BTreeMap<SlotKey, Slot>, monitor: Duration) -> bool {
     slots.values().filter_map(Slot::current).all(|task| match task.status.state {
-        TaskState::Running => draft.passed(task.running_at, monitor),
+        TaskState::Running => task.status.condition.is_none() && draft.passed(task.running_at, monitor),
         state => state == TaskState::Complete && !wanted(task),
     })
 }

@@ -50,7 +50,11 @@ export const PATHS = {
   InspectQuotaResource: "/gantry/resources/quota/{name}",
   ListReleaseResources: "/gantry/resources/release",
   InspectReleaseResource: "/gantry/resources/release/{name}",
+  ListSilenceResources: "/gantry/resources/silence",
+  InspectSilenceResource: "/gantry/resources/silence/{name}",
   ListVolumeResources: "/gantry/resources/volume",
+  ListVolumeMoveResources: "/gantry/resources/volume-move",
+  InspectVolumeMoveResource: "/gantry/resources/volume-move/{name}",
   InspectVolumeResource: "/gantry/resources/volume/{name}",
   ListRoles: "/gantry/roles",
   InspectRole: "/gantry/roles/{name}",
@@ -118,7 +122,11 @@ export interface Operations {
   InspectQuotaResource: { parameters: { name: string; }; response: QuotaResource };
   ListReleaseResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ReleaseResource> };
   InspectReleaseResource: { parameters: { name: string; }; response: ReleaseResource };
+  ListSilenceResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<SilenceResource> };
+  InspectSilenceResource: { parameters: { name: string; }; response: SilenceResource };
   ListVolumeResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<VolumeResource> };
+  ListVolumeMoveResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<VolumeMoveResource> };
+  InspectVolumeMoveResource: { parameters: { name: string; }; response: VolumeMoveResource };
   InspectVolumeResource: { parameters: { name: string; }; response: VolumeResource };
   ListRoles: { parameters: {  }; response: Array<RoleView> };
   InspectRole: { parameters: { name: string; }; response: RoleView };
@@ -163,7 +171,7 @@ export type CertificateInput = { Server: string; };
 export type CertificateResource = { Kind: "certificate"; Metadata: Metadata; Spec: CertificateInput; Status: CertificateStatus | null; };
 export type CertificateStatus = { Error: string; Failures: number; NotAfter: string | null; RetryAt: string | null; Secret: string; };
 export type Charts = { CPU: Array<number>; Memory: Array<number>; Processes: Array<number>; Read: Array<number>; Received: Array<number>; Sent: Array<number>; Size?: Array<number>; Times: Array<number>; Written: Array<number>; };
-export type ClusterSummary = { CompleteServices: number; StoppedServices: number; Nodes: number; ReadyNodes: number; Services: number; };
+export type ClusterSummary = { CompleteServices: number; Nodes: number; ReadyNodes: number; Services: number; StoppedServices: number; };
 export type ComponentInput = { DependsOn?: Record<string, DependencyInput>; Recreate?: RecreateInput; Spec?: ServiceSpecInput; Write?: WriteInput; };
 export type Condition = "success" | "failure" | "always";
 export type ConditionInput = "started" | "healthy" | "completed";
@@ -240,6 +248,8 @@ export type JobProblemKind = "failing" | "stuck" | "late";
 export type JobSpec = { After: Array<JobDependency>; Backoff: string; Deadline: string; EachNode: boolean; Failover: boolean; Keep: number; KeepFor: string; Missed: Missed; Overlap: Overlap; Parallel: number; Priority: number; Resident: ResidentTrigger | null; Retries: number; Schedule: string; Shards: Array<Shard>; Singleton: boolean; Timeout: string; Webhook: string; Zone: string; };
 export type JobState = "idle" | "waiting" | "running" | "paused" | "stopped";
 export type KindInfo = { Description: string; Kind: string; };
+export type Lifecycle = "swarm" | "compose" | "once";
+export type LifecycleInput = "swarm" | "compose" | "once";
 export type ListeningSocket = { Name: string; Port: Port; };
 export type ListeningSocketInput = { Name: string; Port: PortInput; };
 export type LogDriver = { Name: string; Options?: Record<string, string>; };
@@ -253,6 +263,8 @@ export type MigrationStatus = { Containers: number; DataRoot: string; Phase: Mig
 export type Missed = "all" | "last" | "drop";
 export type Mount = { BindOptions?: BindOptions | null; Consistency?: string; ImageOptions?: ImageOptions | null; ReadOnly?: boolean; Source?: string; Target: string; TmpfsOptions?: TmpfsOptions | null; Type: string; VolumeOptions?: VolumeOptions | null; };
 export type MountInput = { BindOptions?: BindOptionsInput | null; Consistency?: string; ImageOptions?: ImageOptionsInput | null; ReadOnly?: boolean; Source?: string; Target?: string; TmpfsOptions?: TmpfsOptionsInput | null; Type?: string; VolumeOptions?: VolumeOptionsInput | null; };
+export type MovePhase = "new" | "copying" | "stopping" | "syncing" | "publishing" | "starting" | "cleaning" | "succeeded" | "failed";
+export type MovedVolume = { Name: string; SourceID: string; TargetID: string; };
 export type NamedResource = { Kind?: string; Value?: string; };
 export type NamedResourceInput = { Kind?: string; Value?: string; };
 export type NetworkAttachmentConfig = { Addresses?: Array<string>; Aliases?: Array<string>; DriverOpts?: Record<string, string>; Target: string; };
@@ -331,6 +343,8 @@ export type ServiceSpecInput = { EndpointSpec?: EndpointSpecInput | null; Labels
 export type Severity = "critical" | "warning";
 export type Shard = { Attempts?: Array<Attempt>; DoneIn?: number | null; Name: string; NodeID?: string; Parameter?: string; Verdict?: string | null; };
 export type Signature = { Format: string; Signer: string; Signs: string; };
+export type SilenceInput = { Comment?: string; CreatedBy?: string; EndsAt: string; Matcher: string; };
+export type SilenceResource = { Kind: "silence"; Metadata: Metadata; Spec: SilenceInput; Status: null; };
 export type SocketView = { CreatedAt?: string | null; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Only: Array<Grant>; Path?: string | null; User: string; Version: number; };
 export type SpreadOver = { SpreadDescriptor: string; };
 export type SpreadOverInput = { SpreadDescriptor?: string; };
@@ -344,8 +358,8 @@ export type TaskRestartPolicy = { Condition: RestartCondition | ""; Delay?: numb
 export type TaskRestartPolicyInput = { Condition?: RestartConditionInput | ""; Delay?: number | null; MaxAttempts?: number | null; Window?: number | null; };
 export type TaskRuntime = "container" | "attachment";
 export type TaskRuntimeInput = "container" | "attachment";
-export type TaskSpec = { ContainerSpec?: ContainerSpec | null; ForceUpdate: number; GantryCalls?: number; GantryClass?: QosClass | null; GantryHandover?: Handover; GantryOwner?: string; GantrySingleton?: boolean; LogDriver?: LogDriver | null; NetworkAttachmentSpec?: NetworkAttachmentSpec | null; Networks?: Array<NetworkAttachmentConfig>; Placement: Placement; Resources: ResourceRequirements; RestartPolicy?: TaskRestartPolicy | null; Runtime?: TaskRuntime | ""; };
-export type TaskSpecInput = { ContainerSpec?: ContainerSpecInput | null; ForceUpdate?: number; GantryCalls?: number; GantryClass?: QosClassInput | null; GantryHandover?: HandoverInput; GantryOwner?: string; GantrySingleton?: boolean; LogDriver?: LogDriverInput | null; NetworkAttachmentSpec?: NetworkAttachmentSpecInput | null; Networks?: Array<NetworkAttachmentConfigInput>; Placement?: PlacementInput; Resources?: ResourceRequirementsInput; RestartPolicy?: TaskRestartPolicyInput | null; Runtime?: TaskRuntimeInput | ""; };
+export type TaskSpec = { ContainerSpec?: ContainerSpec | null; ForceUpdate: number; GantryCalls?: number; GantryClass?: QosClass | null; GantryHandover?: Handover; GantryLifecycle?: Lifecycle; GantryOwner?: string; GantrySingleton?: boolean; LogDriver?: LogDriver | null; NetworkAttachmentSpec?: NetworkAttachmentSpec | null; Networks?: Array<NetworkAttachmentConfig>; Placement: Placement; Resources: ResourceRequirements; RestartPolicy?: TaskRestartPolicy | null; Runtime?: TaskRuntime | ""; };
+export type TaskSpecInput = { ContainerSpec?: ContainerSpecInput | null; ForceUpdate?: number; GantryCalls?: number; GantryClass?: QosClassInput | null; GantryHandover?: HandoverInput; GantryLifecycle?: LifecycleInput; GantryOwner?: string; GantrySingleton?: boolean; LogDriver?: LogDriverInput | null; NetworkAttachmentSpec?: NetworkAttachmentSpecInput | null; Networks?: Array<NetworkAttachmentConfigInput>; Placement?: PlacementInput; Resources?: ResourceRequirementsInput; RestartPolicy?: TaskRestartPolicyInput | null; Runtime?: TaskRuntimeInput | ""; };
 export type ThrottleDevice = { Path: string; Rate: number; };
 export type ThrottleDeviceInput = { Path?: string; Rate?: number; };
 export type TmpfsOptions = { Mode?: number; Options?: Array<Array<string>>; SizeBytes?: number; };
@@ -368,6 +382,9 @@ export type VerifiedImage = { Digest: string; Rule: string; Signatures: Array<Si
 export type Version = { Index: number; };
 export type Victim = { Container: string | null; Name: string; };
 export type VolumeInput = { ID?: string; NodeID: string; Provisional?: boolean; };
+export type VolumeMoveInput = { NodeID?: string; };
+export type VolumeMoveResource = { Kind: "volume-move"; Metadata: Metadata; Spec: VolumeMoveInput; Status: VolumeMoveStatus | null; };
+export type VolumeMoveStatus = { CopiedBytes: number; ID: string; Message: string; Phase: MovePhase; Records: Array<string>; Services: Array<string>; Source: string; Target: string; TotalBytes: number; Volumes: Array<MovedVolume>; };
 export type VolumeOptions = { DriverConfig?: DriverConfig | null; Labels?: Record<string, string>; NoCopy?: boolean; Subpath?: string; };
 export type VolumeOptionsInput = { DriverConfig?: DriverConfigInput | null; Labels?: Record<string, string>; NoCopy?: boolean; Subpath?: string; };
 export type VolumeResource = { Kind: "volume"; Metadata: Metadata; Spec: VolumeInput; Status: null; };

@@ -92,23 +92,26 @@ fn clone(url: &str, branch: &str, name: &str) -> Result<PathBuf> {
     command.env("GIT_TERMINAL_PROMPT", "0").arg("--").arg(url).arg(fresh.path().join("source"));
     said_by(&mut command)?;
     std::fs::write(fresh.path().join("source").join(STAMP), "").map_err(Error::io(operation()))?;
-    let place = all.join(name);
+    let mut place = all.join(name);
+    // A service may still keep its data there.
+    while has_changed(&place) {
+        eprintln!("WARNING: something has written to the checkout in {}, so that is kept", place.display());
+        place.as_mut_os_string().push(".next");
+    }
+    let old = fresh.path().join("old");
     if place.exists() {
-        let cloned_at =
-            [STAMP, ".git/index"].iter().find_map(|file| place.join(file).metadata().ok()?.modified().ok());
-        let mut old = fresh.path().join("old");
-        if cloned_at.is_some_and(|time| was_written(&place, time)) {
-            old = all.join(format!("{name}.{}", jiff::Timestamp::now().as_second()));
-            eprintln!(
-                "WARNING: something has written to the previous checkout, so it is kept in {}",
-                old.display()
-            );
-        }
         std::fs::rename(&place, &old).map_err(Error::io(format!("replace {}", place.display())))?;
     }
     let moved = std::fs::rename(fresh.path().join("source"), &place);
     moved.map_err(Error::io(format!("move the source to {}", place.display())))?;
     Ok(place)
+}
+
+/// Whether there is a checkout that was modified since it was cloned.
+fn has_changed(checkout: &Path) -> bool {
+    let cloned_at =
+        [STAMP, ".git/index"].iter().find_map(|file| checkout.join(file).metadata().ok()?.modified().ok());
+    cloned_at.is_some_and(|time| was_written(checkout, time))
 }
 
 /// Whether anything below a directory was modified after a time, or cannot be read.
