@@ -16,7 +16,7 @@ pub struct Package {
 pub const FOR_BUILDS: &[Package] =
     &[Package { name: "npm", shown_by: &["/usr/bin/npm", "/usr/local/bin/npm"] }];
 
-/// What `cargo xtask test --full` needs beyond [`FOR_TESTS`] and [`FOR_VM`].
+/// What `cargo xtask test --full` needs beyond [`FOR_TESTS`]. The tests that boot a guest install [`FOR_VM`].
 pub const FOR_FULL_TESTS: &[Package] = &[
     Package { name: "podman", shown_by: &["/usr/bin/podman"] },
     Package { name: "catatonit", shown_by: &["/usr/bin/catatonit"] },

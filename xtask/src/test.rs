@@ -22,7 +22,7 @@ pub fn run_all(args: &[String]) -> Outcome {
         let mut needed =
             vec![packages::FOR_BUILDS, packages::FOR_TESTS, packages::FOR_PACKAGES, packages::ETCD];
         if options.tier == Tier::Full {
-            needed.extend([packages::FOR_FULL_TESTS, packages::FOR_VM]);
+            needed.push(packages::FOR_FULL_TESTS);
         }
         packages::install(&needed.concat())?;
         built = Some(build::all(Profile::Dev)?);
