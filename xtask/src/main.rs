@@ -5,6 +5,7 @@ mod cycles;
 mod dashboard;
 mod dependencies;
 mod fuzz;
+mod mutants;
 mod names;
 mod package;
 mod packages;
@@ -40,9 +41,10 @@ const USAGE: &str = "cargo xtask COMMAND
                    tests by a part of their name (for oci, by its beginning)
   bench [NAME…]    Compare with other software, side by side. Names: runtime, engine, rootless, images, build, applications, network,
                    qos-classes, memory, router, functions, handover, autoscaling, jobs, idle-jobs (100 000 jobs), services, burst,
-                   plugins, rbac, status, decisions, planner, cluster, hundred-nodes, starts (with --count N, default 10000: containers in
+                   plugins, rbac, status, volume-move, decisions, planner, cluster, hundred-nodes, starts (with --count N, default 10000: containers in
                    a row), docker (or its parts docker-pulls, docker-logs, docker-idle), syslog, s3 (or s3-pulls, s3-pushes);
                    only if named: thousand-services (with 5000 tasks), previous-build (in turn with the build that GANTRY_BEFORE names)
+  mutants          Check that the model-based test of volumes fails without each guard of its invariants
   fuzz [TARGET…]   Fuzz the parsers of untrusted input, --seconds N for each target (default 60)";
 
 fn main() -> ExitCode {
@@ -62,6 +64,7 @@ fn main() -> ExitCode {
         "demo" => demo(rest),
         "bench" => bench(rest),
         "fuzz" => fuzz::fuzz(rest),
+        "mutants" => mutants::run_all(),
         "vm" => vm::run_all(rest),
         "help" | "--help" | "-h" => {
             println!("{USAGE}");
