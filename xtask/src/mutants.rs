@@ -64,7 +64,9 @@ impl Guard {
             format!("crates/{file} must have exactly one `{name}`. Update GUARDS in xtask/src/mutants.rs")
         })?;
         let (head, tail) = source.split_at(body);
-        Ok(format!("{head} if std::env::var({SWITCH:?}).as_deref() == Ok({function:?}) {{ return {result}; }}{tail}"))
+        Ok(format!(
+            "{head} if std::env::var({SWITCH:?}).as_deref() == Ok({function:?}) {{ return {result}; }}{tail}"
+        ))
     }
 }
 
@@ -94,7 +96,11 @@ pub fn run_all() -> Outcome {
             None => missed.push(*function),
         }
     }
-    if missed.is_empty() { Ok(()) } else { Err(format!("the test does not fail without: {}", missed.join(", "))) }
+    if missed.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("the test does not fail without: {}", missed.join(", ")))
+    }
 }
 
 /// Copies the files that git does not ignore, and instruments the guards.

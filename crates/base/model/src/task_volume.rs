@@ -4,7 +4,7 @@ use crate::container::Mount;
 use crate::digest::Digest;
 use crate::id::ServiceId;
 use crate::service::{ServiceSpec, TaskSpec};
-use crate::task::{Task, TaskVolume};
+use crate::task::{Task, TaskStatus, TaskVolume};
 use crate::task_template::{TaskValues, TemplateInput};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -160,6 +160,13 @@ impl ServiceSpec {
     }
 }
 
+impl TaskStatus {
+    /// The local volumes of the task's container. Empty until the container exists.
+    pub fn volumes(&self) -> &[TaskVolume] {
+        self.container_status.as_ref().map_or(&[], |container| &container.volumes)
+    }
+}
+
 impl Task {
     /// Its service and slot.
     pub fn replica(&self) -> Replica<'_> {
@@ -173,7 +180,7 @@ impl Task {
 
     /// The volumes that its node has reported.
     pub fn reported_volumes(&self) -> &[TaskVolume] {
-        self.status.container_status.as_ref().map_or(&[], |container| &container.volumes)
+        self.status.volumes()
     }
 
     /// Whether its anonymous volumes outlive it. Those of global services and of jobs do not.

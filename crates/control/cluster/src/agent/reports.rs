@@ -1,7 +1,7 @@
 //! Reports: the observed statuses of this node's tasks, and which of them the leader has not confirmed yet.
 
 use gantry_model::id::TaskId;
-use gantry_model::task::{TaskState, TaskStatus};
+use gantry_model::task::{Task, TaskState, TaskStatus, TaskVolume};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,6 +16,8 @@ pub struct Reports {
     inner: Mutex<Inner>,
     unsent: Notify,
     changes: watch::Sender<u64>,
+    /// The tasks whose volumes the leader has stored.
+    recorded: watch::Sender<BTreeSet<TaskId>>,
 }
 
 struct Inner {
@@ -30,6 +32,7 @@ impl Reports {
             inner: Mutex::new(Inner { known, unsent: BTreeSet::new() }),
             unsent: Notify::new(),
             changes: watch::Sender::new(0),
+            recorded: watch::Sender::default(),
         }
     }
 
@@ -68,6 +71,7 @@ impl Reports {
             inner.known.remove(task);
             inner.unsent.remove(task);
         }
+        self.recorded.send_if_modified(|tasks| tasks.remove(task));
         self.changes.send_modify(|count| *count += 1);
     }
 
@@ -117,6 +121,26 @@ impl Reports {
         };
         while !is_there() {
             self.unsent.notified().await;
+        }
+    }
+
+    /// Notes that the leader has stored these reports.
+    pub fn confirm(&self, reports: &[(TaskId, TaskStatus)]) {
+        let inner = self.lock();
+        for (task, status) in reports {
+            if !status.volumes().is_empty() && inner.known.contains_key(task) {
+                self.recorded.send_if_modified(|tasks| tasks.insert(task.clone()));
+            }
+        }
+    }
+
+    /// Waits until the managers know the names and ids of all volumes that a task has reported.
+    pub async fn volumes_recorded(&self, task: &Task) {
+        let is_known =
+            |own: &TaskVolume| task.volumes.iter().any(|it| it.name == own.name && it.id == own.id);
+        if self.get(&task.id).is_some_and(|status| !status.volumes().iter().all(is_known)) {
+            // This holds the sender, so the channel stays open.
+            drop(self.recorded.subscribe().wait_for(|tasks| tasks.contains(&task.id)).await);
         }
     }
 

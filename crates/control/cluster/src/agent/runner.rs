@@ -201,6 +201,10 @@ impl Driver {
                 self.unless_stopped(lease.held()).await;
             }
             if found != Adopted::Running {
+                // Only this node knows of an image's `VOLUME`. If it were lost after the first write and before its
+                // report, the managers would start the service elsewhere, without its data.
+                let (reports, task) = (Arc::clone(&self.reports), self.task.clone());
+                self.unless_stopped(reports.volumes_recorded(&task)).await;
                 let stopped = self.writers.clone().wait_stopped(self.task.clone());
                 self.unless_stopped(stopped).await;
             }
@@ -370,7 +374,7 @@ impl Driver {
 mod tests {
     use super::*;
     use crate::executor::async_trait;
-    use gantry_model::task::NetworkAttachment;
+    use gantry_model::task::{NetworkAttachment, TaskVolume};
     use parking_lot::Mutex;
 
     #[derive(Default)]
@@ -379,6 +383,7 @@ mod tests {
         exit: Option<TaskExit>,
         /// Whether its container has yet to be created.
         is_new: bool,
+        volumes: Vec<TaskVolume>,
         stops: Mutex<Vec<Instant>>,
     }
 
@@ -407,7 +412,7 @@ mod tests {
             Ok(())
         }
         async fn container(&self) -> Option<TaskContainerStatus> {
-            None
+            Some(TaskContainerStatus { volumes: self.volumes.clone(), ..TaskContainerStatus::default() })
         }
     }
 
@@ -462,6 +467,24 @@ mod tests {
         runner.want(Goal::Stop, 1);
         start(2, Arc::new(Stoppable { is_new: true, ..Stoppable::default() })).await;
         assert!(!old.stops.lock().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_task_starts_only_when_the_managers_know_its_volumes() {
+        let volumes = vec![TaskVolume { name: "data".into(), id: "1".into(), ..TaskVolume::default() }];
+        let start = |assigned: Vec<TaskVolume>| {
+            let controller = Stoppable { is_new: true, volumes: volumes.clone(), ..Stoppable::default() };
+            run(Task { volumes: assigned, ..Task::default() }, Arc::new(controller), watch::channel(0).1)
+        };
+        // On this single thread, a runner goes as far as it can before its reports are taken.
+        let (_runner, reports) = start(volumes.clone());
+        assert_eq!(reports.take().await[0].1.state, TaskState::Running);
+
+        let (_runner, reports) = start(Vec::new());
+        let sent = reports.take().await;
+        assert_eq!(sent[0].1.state, TaskState::Ready);
+        reports.confirm(&sent);
+        assert_eq!(reports.take().await[0].1.state, TaskState::Running);
     }
 
     /// How long a task runs on after the request to stop, if all nodes know of it after `known`.

@@ -316,6 +316,7 @@ async fn report(agent: &Agent, channel: Channel, session: String) -> Result<()> 
             agent.shared.reports.give_back(reports);
             return Err(error_of(&status).0);
         }
+        agent.shared.reports.confirm(&reports);
     }
 }
 
