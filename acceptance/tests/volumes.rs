@@ -488,4 +488,19 @@ volumes: {{data: {{}}}}"
     assert_eq!(fixture.exec("pg", &["ls", "/data"]), "lock", "after a rename");
     fixture.done(&["rollback"]);
     assert_eq!(fixture.exec("db", &["ls", "/data"]), "lock", "after the rollback of a rename");
+
+    let inherited = |name: &str| {
+        file(name, 3)
+            .replace("volumes: ['data:/data']", "volumes_from: [store]")
+            .replace("services:", "services:\n  store: {image: 'sample:1', volumes: ['data:/data']}")
+    };
+    let bound = |name: &str, path: &str| file(name, 4).replace("data:/data", &format!("./{path}:/data"));
+    std::os::unix::fs::symlink("files", fixture.write("unused", "").with_file_name("link")).expect("a link");
+    for (old, new) in [(inherited("db"), inherited("pg")), (bound("db", "files"), bound("pg", "link"))] {
+        for text in [&old, &new] {
+            let answer = fixture.try_up(text, &["--remove-orphans"]);
+            assert_eq!(answer.code, 0, "{}", answer.err);
+        }
+        assert_eq!(fixture.exec("pg", &["ls", "/data"]), "lock", "after a rename to:\n{new}");
+    }
 }

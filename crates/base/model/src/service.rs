@@ -32,6 +32,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// The label with the name of the application. Docker's `stack` commands look for it.
+pub const LABEL_STACK: &str = "com.docker.stack.namespace";
+
 /// The version of an object in the store. A write names the version that the client read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]

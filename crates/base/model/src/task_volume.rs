@@ -3,7 +3,7 @@
 use crate::container::Mount;
 use crate::digest::Digest;
 use crate::id::ServiceId;
-use crate::service::{ServiceSpec, TaskSpec};
+use crate::service::{LABEL_STACK, ServiceSpec, TaskSpec};
 use crate::task::{Task, TaskStatus, TaskVolume};
 use crate::task_template::{TaskValues, TemplateInput};
 use serde::{Deserialize, Serialize};
@@ -142,21 +142,36 @@ impl TaskSpec {
 
     /// Whether its containers can write to data that outlives them.
     pub fn writes_data(&self) -> bool {
+        self.mounts().iter().any(Mount::is_writable_data) || self.writable_volumes_from().next().is_some()
+    }
+
+    /// The entries of `volumes_from` that are not read-only.
+    pub fn writable_volumes_from(&self) -> impl Iterator<Item = &String> {
         let options = self.container_spec.iter().filter_map(|container| container.host.as_deref());
-        self.mounts().iter().any(Mount::is_writable_data)
-            || options.flat_map(|host| &host.volumes_from).any(|from| !from.ends_with(":ro"))
+        options.flat_map(|host| &host.volumes_from).filter(|from| !from.ends_with(":ro"))
+    }
+
+    /// Whether two services of one application may write to the same data under different names: through
+    /// `volumes_from`, or through host paths at the same mount point, which may be nested or symbolic links.
+    pub fn may_alias(&self, other: &Self) -> bool {
+        let [own, others] = [self, other].map(|spec| {
+            let binds = spec.mounts().iter().filter(|mount| !mount.is_volume() && mount.is_writable_data());
+            binds.map(|mount| &mount.target).collect::<BTreeSet<_>>()
+        });
+        let inherits = self.writable_volumes_from().chain(other.writable_volumes_from()).next().is_some();
+        !own.is_disjoint(&others) || inherits && self.writes_data() && other.writes_data()
     }
 }
 
 impl ServiceSpec {
-    /// Whether the first replicas of two services write to the same volume or host path.
+    /// Whether the first replicas of two services of one application may write to the same volume or host path.
     pub fn shares_data_with(&self, other: &Self) -> bool {
         let service_id = &ServiceId::default();
-        let [one, other] = [self, other].map(|spec| {
+        let [own, others] = [self, other].map(|spec| {
             let replica = Replica { service_id, service_name: &spec.name, labels: &spec.labels, slot: 1 };
             replica.writable_data(spec.task_template.mounts())
         });
-        !one.is_disjoint(&other)
+        !own.is_disjoint(&others) || self.task_template.may_alias(&other.task_template)
     }
 }
 
@@ -193,7 +208,11 @@ impl Task {
     pub fn waits_for(&self, stopping: &Task) -> bool {
         let is_sibling = self.service_id == stopping.service_id && self.slot != stopping.slot;
         let is_handover = self.service_id == stopping.service_id && !self.spec.handover.is_empty();
-        !is_sibling && !is_handover && !self.writable_data().is_disjoint(&stopping.writable_data())
+        let stack = self.service_labels.get(LABEL_STACK);
+        let is_same_stack = stack.is_some() && stack == stopping.service_labels.get(LABEL_STACK);
+        let shares_data = !self.writable_data().is_disjoint(&stopping.writable_data())
+            || is_same_stack && self.spec.may_alias(&stopping.spec);
+        !is_sibling && !is_handover && shares_data
     }
 
     /// The names of the volumes and the host paths that it can write data to.

@@ -154,9 +154,8 @@ pub(crate) fn exclusive_source(spec: &ServiceSpec) -> Option<&str> {
     let template = &spec.task_template;
     let is_shared = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. }) && !is_spread(spec);
     let writable = template.mounts().iter().filter(|mount| mount.is_writable_data());
-    let options = template.container_spec.iter().filter_map(|container| container.host.as_deref());
-    let inherited = options.flat_map(|host| &host.volumes_from).filter(|from| !from.ends_with(":ro"));
-    let mut sources = writable.map(|mount| &mount.source).chain(inherited).map(String::as_str);
+    let mut sources =
+        writable.map(|mount| &mount.source).chain(template.writable_volumes_from()).map(String::as_str);
     sources.find(|source| template.handover.is_empty() && (!is_shared || source.contains(".Task.Slot")))
 }
 

@@ -20,8 +20,8 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The label with the name of the application. Docker's `stack` commands look for it.
-pub const LABEL_STACK: &str = "com.docker.stack.namespace";
+pub use gantry_model::service::LABEL_STACK;
+
 /// The label with the digest of what the Compose files say about a service or a network.
 pub const LABEL_HASH: &str = "com.docker.compose.config-hash";
 /// The label with a service's key in its Compose file.

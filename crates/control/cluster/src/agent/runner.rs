@@ -49,7 +49,7 @@ impl StoppingWriters {
     fn insert(&self, task: &Task, reports: &Reports) {
         // The first task of a service learns of its anonymous volumes only from its own container.
         let task = Task { status: reports.get(&task.id).unwrap_or_default(), ..task.clone() };
-        if !task.writable_data().is_empty() {
+        if task.spec.writes_data() || !task.writable_data().is_empty() {
             self.0.send_modify(|all| drop(all.insert(task.id.clone(), task)));
         }
     }

@@ -119,7 +119,8 @@ fn may_overlap(subject: &ServiceContext<'_>) -> bool {
     let writes = service
         .volumes
         .iter()
-        .any(|mount| !mount.read_only && matches!(mount.kind, MountKind::Volume | MountKind::Bind));
+        .any(|mount| !mount.read_only && matches!(mount.kind, MountKind::Volume | MountKind::Bind))
+        || service.volumes_from.iter().any(|from| from.access.as_deref() != Some("ro"));
     let wished = subject.facts.images.get(subject.key).is_some_and(|image| !image.volumes.is_empty());
     let takes_port = service.ports.iter().any(|port| port.mode == Some(PortMode::Host));
     let has_address = service
