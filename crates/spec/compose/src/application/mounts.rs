@@ -21,11 +21,34 @@ pub fn mounts(subject: &ServiceContext<'_>, wished: &[String], notes: &mut Diagn
         .iter()
         .map(|mount| mount.target.trim_end_matches('/'))
         .chain(memory)
+        .chain(inherited_targets(subject, wished))
         .map(str::to_owned)
         .collect();
     let missing = wished.iter().filter(|path| !covered.contains(path.trim_end_matches('/')));
     mounts.extend(missing.map(|path| nameless(subject, path)));
     mounts
+}
+
+/// Returns the mount points that a service gets through `volumes_from`. As in Docker, they take precedence over the
+/// volumes of its image.
+fn inherited_targets<'a>(subject: &ServiceContext<'a>, image_volumes: &'a [String]) -> Vec<&'a str> {
+    let (project, mut targets, mut seen) = (subject.project, Vec::new(), BTreeSet::new());
+    let mut pending = Vec::from_iter(&subject.service.volumes_from);
+    while let Some(from) = pending.pop() {
+        let owner = project.services.get(&from.source).or_else(|| project.disabled.get(&from.source));
+        let Some(owner) = owner.filter(|_| !from.is_container && seen.insert(&from.source)) else { continue };
+        targets.extend(owner.volumes.iter().filter(|it| it.kind != MountKind::Tmpfs).map(|it| &it.target));
+        match subject.facts.images.get(&from.source) {
+            Some(image) => targets.extend(&image.volumes),
+            // With `--no-deps`, the owner's image was not inspected.
+            None if !owner.image.is_empty() && owner.image == subject.service.image => {
+                targets.extend(image_volumes)
+            }
+            None => {}
+        }
+        pending.extend(&owner.volumes_from);
+    }
+    targets.into_iter().map(|target| target.trim_end_matches('/')).collect()
 }
 
 /// Where files for Docker expect the API of the engine. Here they mean the engine that runs the container.

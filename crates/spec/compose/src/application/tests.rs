@@ -401,3 +401,17 @@ fn others_get_addresses_beside_the_fixed_ones() {
     assert!(plain.networks[0].ipam.config.is_empty());
     assert_eq!(plain.services["web"].task_template.networks[0].addresses, ["10.5.0.9"]);
 }
+
+#[test]
+fn volumes_from_takes_precedence_over_the_volumes_of_the_image() {
+    let image = |paths: &[&str]| Image {
+        volumes: paths.iter().map(ToString::to_string).collect(),
+        ..Image::default()
+    };
+    let images = [("web".to_owned(), image(&["/data", "/own"])), ("other".to_owned(), image(&["/data/"]))];
+    let made = made("volumes_from: [other]", &Facts { images: images.into(), ..facts() }).unwrap();
+    assert_eq!(
+        Vec::from_iter(made.services["web"].task_template.mounts().iter().map(|it| &it.target)),
+        ["/own"]
+    );
+}
