@@ -25,6 +25,7 @@ const APPLICATION_CASES: &[Case<Fixture>] = &[
     full("prune, rm and down spare the networks and secrets that others need", shared_objects),
     full("container prune spares the container of a task that is about to start", prepared_container),
     full("a container and its successor never write at once", one_writer),
+    full("a Compose file can give each replica its own volume", per_replica),
 ];
 
 const CLUSTER_APPLICATION_CASES: &[Case<Fixture>] = &[
@@ -503,4 +504,11 @@ volumes: {{data: {{}}}}"
         }
         assert_eq!(fixture.exec("pg", &["ls", "/data"]), "lock", "after a rename to:\n{new}");
     }
+}
+
+fn per_replica(fixture: &Fixture) {
+    fixture.up("services: {db: {image: 'sample:1', scale: 2, volumes: ['data:/data']}}\nvolumes: {data: {name: 'data-{{.Task.Slot}}'}}");
+    assert_eq!(fixture.nodes.docker(1).ok("volume ls -q"), "data-1\ndata-2");
+    fixture.done(&["down", "--volumes"]);
+    assert_eq!(fixture.nodes.docker(1).ok("volume ls -q"), "");
 }

@@ -12,6 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// With the value `true`, this label marks a volume whose content may be lost. It does not tie its service to a node.
 pub const CACHE_LABEL: &str = "gantry.cache";
 
+/// The label that Docker puts on anonymous volumes.
+pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
+
 /// Stand for the values of templates that are not known. They cannot occur in a volume's name.
 const ANY_NODE: &str = "\u{1}";
 const ANY_TASK: &str = "\u{2}";
@@ -107,6 +110,13 @@ impl Mount {
     /// Whether it mounts a volume.
     pub fn is_volume(&self) -> bool {
         matches!(self.r#type.as_str(), "" | "volume")
+    }
+
+    /// Whether it mounts a volume that the user has not named.
+    pub fn is_anonymous(&self) -> bool {
+        let is_marked =
+            self.volume_options.as_ref().is_some_and(|it| it.labels.contains_key(ANONYMOUS_LABEL));
+        self.is_volume() && (self.source.is_empty() || is_marked)
     }
 
     /// Whether it mounts a volume for which [`is_node_bound`] holds, as far as the mount tells.

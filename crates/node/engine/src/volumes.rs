@@ -19,6 +19,7 @@ mod uses;
 
 pub use backup::OverwritePolicy;
 pub use driver::{DiscoveredVolume, VolumeDriver};
+pub(crate) use gantry_model::task_volume::ANONYMOUS_LABEL;
 pub use gc::{Contents, VolumeGcInfo};
 pub use moves::{Export, Staging};
 pub use shared::GatherOutcome;
@@ -42,8 +43,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Docker's label for volumes without a name from the user. `volume prune` removes these.
-pub(crate) const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 /// The default driver.
 pub(crate) const LOCAL: &str = "local";
 

@@ -302,7 +302,7 @@ fn data_warning(wanted: &ServiceSpec) -> Option<String> {
     }
     let shared = volume::shared_by_replicas(wanted)?;
     Some(format!(
-        "all replicas write to the volume {shared} and run on its node. To give each its own volume, name it {shared}-{{{{.Task.Slot}}}}"
+        "all replicas write to the volume {shared} and run on its node. To give each a new, empty volume of its own, name it {shared}-{{{{.Task.Slot}}}}"
     ))
 }
 

@@ -6,11 +6,13 @@ use gantry_model::container::{
     BindOptions, DriverConfig, ImageOptions, Mount as Wanted, TmpfsOptions, VolumeOptions,
 };
 use gantry_model::digest::Digest;
-use gantry_model::task_volume::{is_application_path, is_below};
+use gantry_model::task_volume::{ANONYMOUS_LABEL, is_application_path, is_below};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The label with the key of a volume in its file.
 const LABEL_VOLUME: &str = "com.docker.compose.volume";
+/// Gives each replica its own volume.
+const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
 
 /// All mounts of a service. `wished` are the paths that its image wants to keep.
 pub fn mounts(subject: &ServiceContext<'_>, wished: &[String], notes: &mut Diagnostics) -> Vec<Wanted> {
@@ -106,7 +108,8 @@ fn volume(subject: &ServiceContext<'_>, mount: &Mount, wanted: &mut Wanted) {
     let options = mount.volume.clone().unwrap_or_default();
     let volume = subject.project.volumes.get(&mount.source).cloned().unwrap_or_default();
     if !volume.name.is_empty() {
-        wanted.source = literal(&volume.name);
+        // No valid name has braces, so this template cannot change the meaning of a file for Compose.
+        wanted.source = Vec::from_iter(volume.name.split(SLOT_TEMPLATE).map(literal)).join(SLOT_TEMPLATE);
     }
     let mut all = options.labels;
     let has_driver = !volume.driver.is_empty() || !volume.driver_opts.is_empty();
@@ -146,10 +149,10 @@ fn nameless(subject: &ServiceContext<'_>, target: &str) -> Wanted {
     let hash: String =
         Digest::from_content(target.as_bytes()).hex().chars().take(DIGEST_SUFFIX_LEN).collect();
     let name = format!("{}_{}_{hash}", subject.project.name, subject.key);
-    let marks = [(LABEL_PROJECT, subject.project.name.as_str()), ("com.docker.volume.anonymous", "")];
+    let marks = [(LABEL_PROJECT, subject.project.name.as_str()), (ANONYMOUS_LABEL, "")];
     Wanted {
         r#type: MountKind::Volume.as_str().to_owned(),
-        source: format!("{}_{{{{.Task.Slot}}}}", literal(&name)),
+        source: format!("{}_{SLOT_TEMPLATE}", literal(&name)),
         target: literal(target),
         volume_options: Some(VolumeOptions { labels: labels(marks), ..VolumeOptions::default() }),
         ..Wanted::default()

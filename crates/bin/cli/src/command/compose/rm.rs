@@ -13,6 +13,7 @@ use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use clap::Args;
 use gantry_compose::application::{LABEL_SERVICE, is_nameless_volume};
+use gantry_model::task_volume::ANONYMOUS_LABEL;
 use gantry_resources::application::api::DeployRequest;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -134,7 +135,7 @@ pub async fn remove_nameless(
     let is_deployed = |service: &Value| request.services.contains_key(project::key(service));
     let has_nameless = |service: &Value| {
         let mounts = service.list("Spec.TaskTemplate.ContainerSpec.Mounts");
-        mounts.iter().any(|mount| mount.text("Source").contains("{{"))
+        mounts.iter().any(|mount| mount.at("VolumeOptions.Labels").get(ANONYMOUS_LABEL).is_some())
     };
     let services = project::services(name, context).await?;
     let (mut chosen, mut others): (Vec<Value>, Vec<Value>) =
