@@ -95,6 +95,12 @@ pub fn is_application_path(path: &str, project_dir: &str) -> bool {
     !is_system_path(path) || is_below(path, project_dir) && !is_socket(path)
 }
 
+/// Whether what a container writes to a clean absolute path is an application's data.
+pub fn is_data_path(path: &str) -> bool {
+    // People keep projects and databases in these system directories.
+    ["/usr/local", "/usr/src"].iter().any(|projects| is_application_path(path, projects))
+}
+
 /// Whether a path is a directory or lies in it. Nothing counts as lying in the root directory.
 pub fn is_below(path: &str, directory: &str) -> bool {
     let directory = directory.trim_end_matches('/');
@@ -130,10 +136,7 @@ impl Mount {
     /// a host path that is no system path.
     pub fn is_writable_data(&self) -> bool {
         let is_data = match self.r#type.as_str() {
-            // People keep projects in these system directories.
-            "bind" => {
-                ["/usr/local", "/usr/src"].iter().any(|projects| is_application_path(&self.source, projects))
-            }
+            "bind" => is_data_path(&self.source),
             _ => {
                 self.is_volume()
                     && !self.volume_options.as_ref().is_some_and(|volume| is_cache(&volume.labels))

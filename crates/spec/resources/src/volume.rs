@@ -5,7 +5,7 @@ use crate::{FieldError, Metadata, Resource, from_value};
 use gantry_model::container::{Mount, check_volume_name, clean_path};
 use gantry_model::id::NodeId;
 use gantry_model::service::TaskSpec;
-use gantry_model::task_volume::is_application_path;
+use gantry_model::task_volume::{is_application_path, is_data_path};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -46,6 +46,16 @@ pub struct HostPath<'r> {
 /// Stands for `@` in a path, because that separates the slot in a record's name.
 const ESCAPED_AT: &str = "%40";
 
+/// Returns the host path of a bind mount that creates its source, or of a local volume with the option `o=bind`.
+fn local_source(mount: &Mount) -> Option<&String> {
+    if mount.r#type == "bind" {
+        return mount.bind_options.as_ref()?.create_mountpoint.then_some(&mount.source);
+    }
+    let driver = mount.volume_options.as_ref()?.driver_config.as_ref()?;
+    let is_bind = driver.options.get("o")?.split(',').any(|option| matches!(option, "bind" | "rbind"));
+    driver.options.get("device").filter(|_| is_bind && matches!(driver.name.as_str(), "" | "local"))
+}
+
 impl Volume {
     /// Returns the names of the records that pin the bind mounts of a replica, given the labels of its service.
     ///
@@ -58,13 +68,14 @@ impl Volume {
         let (Some(application), Some(service)) = (part(LABEL_STACK), part(LABEL_SERVICE)) else {
             return Vec::new();
         };
-        let is_created = |mount: &&Mount| {
-            mount.r#type == "bind" && mount.bind_options.as_ref().is_some_and(|bind| bind.create_mountpoint)
+        let data_path = |mount: &Mount| {
+            let path = clean_path(local_source(mount)?).to_string_lossy().into_owned();
+            (is_application_path(&path, dir) || !mount.read_only && is_data_path(&path)).then_some(path)
         };
-        let mounts = template.mounts().iter().filter(is_created);
-        mounts
-            .map(|mount| clean_path(&mount.source).to_string_lossy().into_owned())
-            .filter(|path| is_application_path(path, dir))
+        template
+            .mounts()
+            .iter()
+            .filter_map(data_path)
             .map(|path| format!("{application}/{service}:{}", path.replace('@', ESCAPED_AT)))
             .collect()
     }
@@ -136,6 +147,7 @@ mod tests {
     fn sockets_system_paths_and_paths_of_all_nodes_have_no_record() {
         assert_eq!(records("/shop", "/shop/../srv/data/", true), ["shop/db:/srv/data"]);
         assert_eq!(records("/usr/src/shop", "/usr/src/shop/data", true), ["shop/db:/usr/src/shop/data"]);
+        assert_eq!(records("/shop", "/usr/local/pgsql", true), ["shop/db:/usr/local/pgsql"]);
         for (dir, source, create) in [
             ("/shop", "/shop/app.sock", true),
             ("/shop", "/etc/localtime", true),
@@ -153,5 +165,14 @@ mod tests {
             assert_eq!(Volume::describe(&name), "host path /home/ann@corp/a:b");
         }
         assert_eq!(Volume::describe("data@2"), "volume data@2");
+    }
+
+    #[test]
+    fn a_volume_that_binds_a_directory_is_a_host_path() {
+        for (options, path) in [("rw,bind", Some("/srv/db")), ("addr=10.0.0.1", None)] {
+            let driver = json!({"Options": {"o": options, "device": "/srv/db"}});
+            let mount = serde_json::from_value(json!({"VolumeOptions": {"DriverConfig": driver}})).unwrap();
+            assert_eq!(local_source(&mount).map(String::as_str), path);
+        }
     }
 }
