@@ -26,6 +26,7 @@ const APPLICATION_CASES: &[Case<Fixture>] = &[
     full("container prune spares the container of a task that is about to start", prepared_container),
     full("a container and its successor never write at once", one_writer),
     full("a Compose file can give each replica its own volume", per_replica),
+    full("a change that leaves an anonymous volume behind warns or is refused", left_behind),
 ];
 
 const CLUSTER_APPLICATION_CASES: &[Case<Fixture>] = &[
@@ -511,4 +512,33 @@ fn per_replica(fixture: &Fixture) {
     assert_eq!(fixture.nodes.docker(1).ok("volume ls -q"), "data-1\ndata-2");
     fixture.done(&["down", "--volumes"]);
     assert_eq!(fixture.nodes.docker(1).ok("volume ls -q"), "");
+}
+
+fn left_behind(fixture: &Fixture) {
+    fixture.ensure_swarm();
+    let docker = fixture.nodes.docker(1);
+    let file = |name: &str| format!("services: {{{name}: {{image: 'sample:1', volumes: [/data]}}}}");
+    let stack_deploy = |name: &str| {
+        let path = fixture.write("stack.yaml", &file(name));
+        format!("stack deploy --detach=false --resolve-image never -c {} app", path.display())
+    };
+    docker.ok(&stack_deploy("db"));
+    docker.ok(&format!("exec {} touch /data/row", fixture.nodes.container_of("app_db").1));
+    let volume = docker.ok("volume ls -q");
+    let refused = fixture.try_up(&file("db"), &[]);
+    assert!(
+        refused.code != 0 && refused.err.contains(&format!("mount the volume {volume} there")),
+        "{refused:?}"
+    );
+
+    let named = file("db").replace("/data", "'old:/data'");
+    let said = fixture.up(&format!("{named}\nvolumes: {{old: {{external: true, name: {volume}}}}}"));
+    assert!(!said.contains("is not copied"), "{said}");
+    assert_eq!(fixture.exec("db", &["ls", "/data"]), "row");
+
+    let said = fixture.up(&file("db"));
+    assert!(said.contains(&format!("That stays in {volume}")), "{said}");
+    let renamed = fixture.try_up(&file("pg"), &["--remove-orphans"]);
+    assert!(renamed.err.contains("the data that app_db had at /data"), "{renamed:?}");
+    assert!(docker.fails(&stack_deploy("pg")).err.contains("/data would become empty"));
 }

@@ -5,6 +5,7 @@
 //!
 //! The bind mounts of applications have such records too. A deployment writes them, with [`pin`].
 
+pub mod change;
 pub mod pin;
 
 use crate::constraint::Constraints;

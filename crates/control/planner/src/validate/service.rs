@@ -68,12 +68,16 @@ pub fn service_spec(
     Ok(wanted)
 }
 
-/// Refuses to spread replicas that share a volume, and the reverse. All but one would leave their data.
+/// Refuses a change that takes replicas away from their data although it names no other volume, such as spreading
+/// replicas that share one.
 fn check_keeps_volume(
     state: &State,
     wanted: &ServiceSpec,
     existing: &Service,
 ) -> Result<(), ValidationError> {
+    if let Some(reason) = volume::change::refusal(state, existing, wanted) {
+        return spec(reason);
+    }
     let had_own =
         |shared: &&str| volume::is_spread(&existing.spec) && volume::has_own_copy(state, existing, shared);
     if let Some(shared) = volume::shared_by_replicas(wanted).filter(had_own) {
@@ -288,7 +292,8 @@ pub fn service_warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
         format!("placement preference {descriptor:?} has no effect: tasks are spread over node.labels.* and engine.labels.* only")
     });
     let others = unanswered_ports(state, wanted).into_iter().chain(team::warnings(state, wanted));
-    preferences.chain(others).chain(data_warning(wanted)).chain(job::warnings(state, wanted)).collect()
+    let data = data_warning(wanted).into_iter().chain(volume::change::sharing_warning(state, wanted));
+    preferences.chain(others).chain(data).chain(job::warnings(state, wanted)).collect()
 }
 
 /// Warns of two containers that would write to the same data.

@@ -346,3 +346,18 @@ fn a_restore_brings_back_the_record_of_a_removed_volume_only_for_a_service() {
         ["used"]
     );
 }
+
+#[test]
+fn switching_between_a_shared_volume_and_one_per_replica_warns_without_any_task() {
+    let mut world = World::new(2);
+    let shared = with_volumes("db", 2, &["data"]);
+    let mut spread = shared.clone();
+    spread.task_template.placement.max_replicas = 1;
+    let warnings = |world: &World, spec| validate::service_warnings(&world.state, spec).concat();
+    assert_eq!(warnings(&world, &spread), "");
+    bind(&mut world, "data", &Volume { node_id: node(1), ..Volume::default() });
+    assert!(warnings(&world, &spread).contains("only the first replica has the data"));
+    bind(&mut world, "data@2", &Volume { node_id: node(2), ..Volume::default() });
+    assert_eq!(warnings(&world, &spread), "");
+    assert!(warnings(&world, &shared).contains("no longer use their own volumes"));
+}

@@ -55,6 +55,7 @@ pub async fn update(
         };
         updated.trace.clone_from(&trace);
         let mut warnings = validate::service_warnings(state, &updated.spec);
+        warnings.extend(gantry_planner::volume::change::warnings(state, &service, &updated.spec));
         if is_job(&service.spec) && !is_job(&updated.spec) {
             warnings.push(format!(
                 "{} is no job any more: its containers run all the time, as those of any service",

@@ -23,7 +23,7 @@ use gantry_model::service::{PortConfig, Service, ServiceMode, ServiceSpec};
 use gantry_model::team::OWNER_LABEL;
 use gantry_planner::application::{self, Submission, is_up_to_date, order, ownership, ports, references};
 use gantry_planner::volume::pin::{self, Origin, PinError};
-use gantry_planner::{Ids, State, find, validate};
+use gantry_planner::{Ids, State, find, validate, volume};
 use gantry_rbac::{Kind, Labels, Verb};
 use gantry_resources::Resource as _;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
@@ -283,6 +283,16 @@ impl<'a> Admission<'a> {
         let existing =
             |names: &[String]| names.iter().filter_map(|name| self.existing(name)).collect::<Vec<_>>();
         let (mut first, mut last) = (existing(&request.remove_first), existing(&request.remove_last));
+        for new in request.services.values().map(|service| &service.spec) {
+            let replaced =
+                self.existing(&new.name).map_or_else(|| [&first[..], &last].concat(), |old| vec![old]);
+            for old in replaced
+                .into_iter()
+                .filter(|old| self.principal.may(&Resource::service(old).operation(Verb::Read)))
+            {
+                self.response.warnings.extend(volume::change::warnings(self.before, old, new));
+            }
+        }
         // A service that was renamed must stop writing before it starts under its new name.
         first.extend(last.extract_if(.., |old| {
             let mut new =

@@ -1,0 +1,102 @@
+//! Finds the changes of a service that would leave its data behind.
+
+use super::{anonymous_paths, is_spread, record, shared_by_replicas};
+use crate::state::State;
+use gantry_model::container::{Mount, clean_path};
+use gantry_model::service::{Service, ServiceMode, ServiceSpec};
+use gantry_model::task_volume::Replica;
+use gantry_resources::application::LABEL_SERVICE;
+use gantry_resources::volume::Volume;
+
+/// A volume or a host path that the first replica of a service writes to.
+struct Data<'s> {
+    name: String,
+    mount_point: &'s str,
+    is_anonymous: bool,
+}
+
+fn first_replica<'s>(service: &'s Service, spec: &'s ServiceSpec) -> Replica<'s> {
+    let slot = u64::from(!spec.mode.is_by_node());
+    Replica { service_id: &service.id, service_name: &spec.name, labels: &spec.labels, slot }
+}
+
+fn has_data(state: &State, name: &str) -> bool {
+    record(state, name).is_some_and(|bound| !bound.provisional)
+}
+
+/// Returns the existing data that `service` has with this spec.
+fn data<'s>(state: &State, service: &'s Service, spec: &'s ServiceSpec) -> Vec<Data<'s>> {
+    let (replica, template) = (first_replica(service, spec), &spec.task_template);
+    let named = template.mounts().iter().filter(|mount| mount.is_writable_data()).filter_map(|mount| {
+        let name = match mount.is_volume() {
+            true => replica.bound_volume(mount).filter(|name| has_data(state, name))?,
+            false => mount.source.clone(),
+        };
+        Some(Data { name, mount_point: &mount.target, is_anonymous: mount.is_anonymous() })
+    });
+    let anonymous = anonymous_paths(service, template).map(|path| Data {
+        name: replica.anonymous_volumes().name(path),
+        mount_point: path,
+        is_anonymous: true,
+    });
+    named.chain(anonymous.filter(|it| has_data(state, &it.name))).collect()
+}
+
+/// Returns the data of `old` that `new` does not mount, each with what `new` mounts in its place.
+fn dropped<'s>(state: &State, old: &'s Service, new: &'s ServiceSpec) -> Vec<(Data<'s>, Option<&'s Mount>)> {
+    let (kept, mounts) = (data(state, old, new), new.task_template.mounts());
+    let is_dropped = |it: &Data<'_>| {
+        !kept.iter().any(|kept| kept.name == it.name) && !mounts.iter().any(|mount| mount.source == it.name)
+    };
+    let with_replacement = |it: Data<'s>| {
+        let mount = mounts.iter().find(|mount| clean_path(&mount.target) == clean_path(it.mount_point));
+        (it, mount)
+    };
+    data(state, old, &old.spec).into_iter().filter(is_dropped).map(with_replacement).collect()
+}
+
+/// Returns the reason to refuse a switch between `gantry up` and `stack deploy`. They name anonymous volumes
+/// differently, so the same Compose file would get an empty one.
+pub(crate) fn refusal(state: &State, old: &Service, new: &ServiceSpec) -> Option<String> {
+    if old.spec.labels.contains_key(LABEL_SERVICE) == new.labels.contains_key(LABEL_SERVICE) {
+        return None;
+    }
+    let (Data { name, mount_point, .. }, _) = dropped(state, old, new)
+        .into_iter()
+        .find(|(data, mount)| data.is_anonymous && mount.is_none_or(Mount::is_anonymous))?;
+    Some(format!(
+        "{mount_point} would become empty, because `gantry up` and `stack deploy` use different anonymous volumes. To keep the data, mount the volume {name} there as an external one. To start empty, run `gantry service rm {}` first",
+        new.name
+    ))
+}
+
+/// Returns a warning for each mount point at which `new` has other data than `old`, which it updates or replaces.
+pub fn warnings(state: &State, old: &Service, new: &ServiceSpec) -> Vec<String> {
+    let inherits = old.spec.name == new.name && new.task_template.writable_volumes_from().next().is_some();
+    let replaced = dropped(state, old, new).into_iter().filter(|(_, mount)| mount.is_some() || inherits);
+    let warning = |(Data { name, mount_point, .. }, _)| {
+        format!(
+            "service {} does not get the data that {} had at {mount_point}. That stays in {name}, and is not copied. To keep using it, mount it there",
+            new.name,
+            if old.spec.name == new.name { "it" } else { &old.spec.name }
+        )
+    };
+    replaced.map(warning).collect()
+}
+
+/// Warns if replicas switch between one shared volume and one each. Only the records show that after a scale to zero
+/// or a removal of the service.
+pub(crate) fn sharing_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let has_second = |name: &str| has_data(state, &Volume::slot_record(name, 2));
+    if let Some(name) = shared_by_replicas(spec).filter(|name| has_second(name)) {
+        return Some(format!(
+            "the replicas after the first no longer use their own volumes {name}. To keep those, allow only one replica per node"
+        ));
+    }
+    let is_spread = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. }) && is_spread(spec);
+    let mounts = spec.task_template.mounts().iter().filter(|mount| is_spread && mount.is_writable_data());
+    let name = mounts.map(|mount| &mount.source).find(|name| has_data(state, name) && !has_second(name))?;
+    Some(format!(
+        "only the first replica has the data of volume {name}. The others run on other nodes, each with its own volume"
+    ))
+}
