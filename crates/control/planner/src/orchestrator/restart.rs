@@ -70,7 +70,7 @@ pub fn restart_count(service: &Service, slot: &Slot) -> u32 {
     slot.current().filter(is_restart).map_or(0, |last| last.restart_count.saturating_add(1))
 }
 
-/// Whether a task has begun work that must not be repeated if its node is lost.
+/// Whether a task has begun work that must not be repeated if its node is lost or drained.
 pub fn runs_at_most_once(task: &Task) -> bool {
     task.spec.lifecycle == Lifecycle::Once && task.may_have_run()
 }

@@ -232,7 +232,7 @@ pub fn reconcile(
     }
     match task_fitness(draft, current, constraints) {
         Fitness::Fit => {}
-        unfit if !is_replaceable(draft, current, unfit) => {}
+        _ if !is_replaceable(draft, current) => {}
         unfit => {
             // A running task leaves only when its replacement runs. A task that does not run yet can stop at
             // once, and one whose volume is no longer the service's must.
@@ -249,8 +249,8 @@ pub fn reconcile(
 }
 
 /// Whether a task that should leave its node gets a successor. That would undo a user's stop, or repeat one-off work.
-fn is_replaceable(draft: &Draft<'_>, task: &Task, fitness: Fitness) -> bool {
-    let stays = task.is_stopped_by_user() || (fitness == Fitness::Lost && restart::runs_at_most_once(task));
+fn is_replaceable(draft: &Draft<'_>, task: &Task) -> bool {
+    let stays = task.is_stopped_by_user() || restart::runs_at_most_once(task);
     !stays || volume::is_displaced(&draft.state, task)
 }
 

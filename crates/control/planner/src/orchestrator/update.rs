@@ -21,7 +21,9 @@ use crate::state::State;
 use crate::status::is_up_to_date;
 use crate::{validate, volume};
 use gantry_model::container::Mount;
-use gantry_model::service::{FailureAction, Service, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
+use gantry_model::service::{
+    FailureAction, Lifecycle, Service, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
+};
 use gantry_model::task::{PendingCause, Task, TaskState};
 use gantry_resources::application::{Application, LABEL_STACK};
 use std::collections::BTreeMap;
@@ -251,7 +253,7 @@ fn rollback_hazard(
 }
 
 /// Whether another service of the application was added or changed by the latest deployment, and has run on the
-/// data of `old`.
+/// data of `old`. A one-off writer always counts as changed, because its scripts may be mounted.
 fn was_migrated(state: &State, service: &Service, old: &Task) -> bool {
     let Some(application) = service.spec.labels.get(LABEL_STACK) else { return false };
     let deployment =
@@ -265,8 +267,8 @@ fn was_migrated(state: &State, service: &Service, old: &Task) -> bool {
         state.tasks_of_service(&other.id).any(|task| {
             task.created_at >= since
                 && task.may_have_run()
-                && Some(&task.spec.container_spec) != previous
-                && task.spec.mounts().iter().any(is_shared)
+                && (task.spec.lifecycle == Lifecycle::Once || Some(&task.spec.container_spec) != previous)
+                && (task.spec.mounts().iter().any(is_shared) || task.spec.may_alias(&old.spec))
         })
     })
 }

@@ -93,20 +93,23 @@ fn an_update_is_rolled_back_if_the_new_version_has_not_run() {
 
 #[test]
 fn an_old_version_is_not_started_on_data_that_another_service_has_migrated() {
-    let release = |migration: &str, image: &str| {
+    let release = |lifecycle: &str, migration: &str, image: &str| {
         let mut services = stateful(image);
         let app = services.get_mut("app").expect("the service");
         let (key, mut migrate) =
             component(ServiceSpec { name: "migrate".into(), ..app.spec.clone() }, migration, &[]);
         migrate.spec.update_config = None;
+        migrate.spec.labels.insert(LIFECYCLE_LABEL.into(), lifecycle.into());
         app.depends_on
             .insert(key.clone(), Dependency { condition: Condition::Completed, ..Dependency::default() });
         services.insert(key, migrate);
         services
     };
-    for (migration, image) in [("migrate:1", "db:1"), ("migrate:2", "typo")] {
-        let (mut cluster, _) = deployed(1, release("migrate:1", "db:1"));
-        assert_eq!(cluster.deploy(release(migration, "typo")).state, DeploymentState::Failed);
+    for (lifecycle, migration, image) in
+        [("compose", "migrate:1", "db:1"), ("compose", "migrate:2", "typo"), ("once", "migrate:1", "typo")]
+    {
+        let (mut cluster, _) = deployed(1, release(lifecycle, "migrate:1", "db:1"));
+        assert_eq!(cluster.deploy(release(lifecycle, migration, "typo")).state, DeploymentState::Failed);
         assert_eq!(cluster.image("app"), image);
     }
 }
@@ -260,4 +263,17 @@ fn the_restart_delay_doubles_in_a_crash_loop_and_is_reset_by_a_long_run() {
     world.steps(80);
     world.broken.insert("web:1".into());
     assert_eq!(delay_of(world, 9), 1);
+}
+
+#[test]
+fn a_drain_lets_a_one_off_writer_finish() {
+    let services = changed(stateful("db:1"), |spec| {
+        spec.labels.insert(LIFECYCLE_LABEL.into(), "once".into());
+    });
+    let (mut cluster, app) = deployed(1, services);
+    for availability in [Availability::Drain, Availability::Active] {
+        cluster.world.change_node(1, |node| node.spec.availability = availability);
+        cluster.world.steps(60);
+        assert_eq!(states(&cluster.world, &app), [TaskState::Running]);
+    }
 }
