@@ -32,6 +32,7 @@ const APPLICATION_CASES: &[Case<Fixture>] = &[
 const CLUSTER_APPLICATION_CASES: &[Case<Fixture>] = &[
     full("a bind mount pins its service to the node where up first ran", pinned),
     full("compose run goes to the worker that has the volume, with the image and the secrets", one_off),
+    full("ps, stop and down say that a container's node is down", unreachable),
 ];
 
 /// Registers the tests of this area.
@@ -541,4 +542,24 @@ fn left_behind(fixture: &Fixture) {
     let renamed = fixture.try_up(&file("pg"), &["--remove-orphans"]);
     assert!(renamed.err.contains("the data that app_db had at /data"), "{renamed:?}");
     assert!(docker.fails(&stack_deploy("pg")).err.contains("/data would become empty"));
+}
+
+fn unreachable(fixture: &Fixture) {
+    let host = fixture.nodes.hostname(3);
+    fixture.up(&format!("services: {{db: {{image: 'sample:1', volumes: [/data], deploy: {{placement: {{constraints: [node.hostname == {host}]}}}}}}}}"));
+    fixture.nodes.kill_daemon(3);
+    wait::until("ps names the cause", WAIT_TIMEOUT, || {
+        let listed = fixture.compose(&["ps"]).out;
+        wait::that(listed.contains("Unknown (node is down)"), listed)
+    });
+    for (words, code) in [(&["stop", "--timeout", "1"][..], 1), (&["down"], 0)] {
+        let answer = fixture.compose(words);
+        assert!(answer.code == code && answer.err.contains(&format!("node {host} is down")), "{answer:?}");
+    }
+    assert!(fixture.compose(&["start"]).err.contains("it has no services"));
+    fixture.nodes.start_daemon(3);
+    wait::until("the container is removed", WAIT_TIMEOUT, || {
+        let left = fixture.nodes.docker(3).ok("ps -aq");
+        wait::that(left.is_empty(), left)
+    });
 }

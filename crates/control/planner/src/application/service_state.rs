@@ -139,7 +139,9 @@ impl ServiceState {
             preparing: count(&|task| task.status.state == TaskState::Preparing),
             stopping: tasks
                 .iter()
-                .filter(|task| has_started(task) && (wanted == 0 || is_stopping(task)))
+                .filter(|task| {
+                    has_started(task) && (wanted == 0 || is_stopping(task)) && !is_down(&task.node_id)
+                })
                 .count(),
             failures: current().filter(|task| has_failed(task)).count(),
             hard_failures: current()
@@ -167,6 +169,14 @@ impl ServiceState {
             readiness: readiness(service),
             ..Self::default()
         };
+        let unreachable = tasks.iter().find(|task| has_started(task) && is_down(&task.node_id));
+        if is_changed
+            && spec.is_stopped()
+            && let Some(node) = unreachable.and_then(|task| state.node(&task.node_id))
+        {
+            this.verdict = Some("its container may still run, and is stopped when its node is back");
+            this.error = format!("node {} is down", node.description.hostname);
+        }
         let pending = count(&|task| task.status.state <= TaskState::Pending && !task.status.err.is_empty());
         let is_nowhere = by_node && wanted > 0 && newest.is_empty() && !this.is_updating();
         this.is_unschedulable = is_nowhere || (pending > 0 && this.running + this.completed < wanted);

@@ -80,6 +80,31 @@ pub async fn of_application(project: &str, service: &str, context: &Context) -> 
     }
 }
 
+/// Warns of the containers of services that cannot be stopped now, because their nodes are down. A user who may not
+/// read nodes or tasks gets no warning.
+pub async fn warn_of_unreachable(services: &[Value], context: &Context) -> Result<()> {
+    let nodes: Value = context.client.get("/nodes").await.unwrap_or_default();
+    for node in nodes.list("").iter().filter(|node| node.text("Status.State") == "down") {
+        let query = Query::new().filters(&[format!("node={}", node.text("ID"))])?;
+        let tasks: Value = context.client.json(Call::get("/tasks").query(query)).await.unwrap_or_default();
+        let runs = |service: &&Value| {
+            tasks.list("").iter().any(|task| is_alive(task) && task.text("ServiceID") == service.text("ID"))
+        };
+        for key in services.iter().filter(runs).map(project::key) {
+            let host = node.text("Description.Hostname");
+            eprintln!(
+                "WARNING: node {host} is down, so {key} may still run there. It is removed when the node is back"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Whether the container of a task was running when its node last reported.
+pub fn is_alive(task: &Value) -> bool {
+    matches!(task.text("Status.State"), "starting" | "running") && !is_stopped(task)
+}
+
 /// Whether a user has stopped the container of a task.
 pub fn is_stopped(task: &Value) -> bool {
     task.text("Status.GantryCondition") == TaskCondition::Stopped.as_str()
@@ -94,9 +119,7 @@ pub async fn running(service: &str, context: &Context) -> Result<Vec<Container>>
         // This fails if there is no such service.
         let _service: Value = context.client.get(format!("/services/{}", segment(service))).await?;
     }
-    let is_alive =
-        |task: &&Value| matches!(task.text("Status.State"), "starting" | "running") && !is_stopped(task);
-    let mut running: Vec<&Value> = tasks.list("").iter().filter(is_alive).collect();
+    let mut running: Vec<&Value> = tasks.list("").iter().filter(|task| is_alive(task)).collect();
     // One that is not healthy yet counts only if it is alone in its slot.
     let slot = |task: &Value| {
         (task.int("Slot"), if task.int("Slot") == 0 { task.text("NodeID").to_owned() } else { String::new() })

@@ -1,12 +1,13 @@
 //! `gantry down`: removes an application. Its volumes stay unless the user says otherwise.
 
-use super::containers::Nodes;
+use super::containers::{Nodes, warn_of_unreachable};
 use super::deployment::{Deployments, IfRunning};
 use super::report::Report;
 use super::rm::{self, Volumes};
 use super::{Files, grace_period, images, preview, project, provider, resources};
 use crate::client::{Call, Query, image_path, segment};
 use crate::command::fault;
+use crate::command::volume::mv;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
@@ -96,12 +97,16 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let is_meant = |service: &&Value| {
         arguments.services.is_empty() || arguments.services.iter().any(|key| key == project::key(service))
     };
+    if arguments.volumes {
+        check_not_moving(&Vec::from_iter(services.iter().filter(is_meant)), context).await?;
+    }
     for service in services.iter().filter(is_meant) {
         grace_period::give(service.text("ID"), arguments.timeout, context).await?;
     }
     if !arguments.services.is_empty() {
         return some(&name, project, &arguments, &mut report, context).await;
     }
+    warn_of_unreachable(&services, context).await?;
     fault::follow_file(&name, &[], is_quiet, context).await?;
     for service in &services {
         context.client.execute(Call::delete(format!("/services/{}", segment(service.text("ID"))))).await?;
@@ -136,6 +141,19 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         remove_images(project, which == "all", &mut report, context).await?;
     }
     provider::remove(project, is_quiet).await
+}
+
+/// Fails before anything is removed if a move would prevent the removal of a volume.
+async fn check_not_moving(services: &[&Value], context: &Context) -> Result<()> {
+    let is_own = |name: &String| services.iter().any(|service| service.text("Spec.Name") == name);
+    // The user may not be allowed to read moves. Their volumes are protected anyway.
+    let moves = mv::list(context).await.unwrap_or_default();
+    match moves.iter().find(|(_, status)| status.phase.is_active() && status.services.iter().any(is_own)) {
+        Some((name, _)) => Err(Error::invalid(format!(
+            "remove volume {name}: it is moving to another node. Wait for that, or run `gantry volume move --cancel {name}`"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Removes the named services only.

@@ -1,6 +1,6 @@
 //! `gantry compose ps`: the containers of an application, on all nodes.
 
-use super::containers::{Nodes, is_stopped};
+use super::containers::{Nodes, is_alive, is_stopped};
 use super::{Files, project};
 use crate::client::{Call, Query};
 use crate::command::container::ps::row;
@@ -65,13 +65,15 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let mut filters = vec![format!("label={LABEL_STACK}={name}")];
     // One that has ended is only seen if it is asked for.
     if !arguments.all && states.is_empty() {
-        filters.push("desired-state=running".to_owned());
+        filters.extend(["desired-state=running", "desired-state=ready"].map(str::to_owned));
     }
     let tasks: Value =
         context.client.json(Call::get("/tasks").query(Query::new().filters(&filters)?)).await?;
     let of_chosen = |task: &&Value| chosen.iter().any(|service| service.text("ID") == task.text("ServiceID"));
     let mut tasks: Vec<&Value> = tasks.list("").iter().filter(of_chosen).collect();
-    tasks.retain(|task| arguments.all || !states.is_empty() || !is_stopped(task));
+    let is_current =
+        |task: &Value| !is_stopped(task) && (task.text("DesiredState") != "ready" || is_restarting(task));
+    tasks.retain(|task| arguments.all || !states.is_empty() || is_current(task));
     let key = |task: &Value| {
         let service = chosen.iter().find(|service| service.text("ID") == task.text("ServiceID"));
         service.map(project::key).unwrap_or_default()
@@ -138,6 +140,8 @@ struct Containers {
     by_id: HashMap<String, ContainerSummary>,
     /// Host names of all nodes, by id.
     hosts: BTreeMap<String, String>,
+    /// The ids of the nodes that are down.
+    down: BTreeSet<String>,
 }
 
 impl Containers {
@@ -155,7 +159,9 @@ impl Containers {
         };
         let found = join_all(busy.into_iter().map(ask)).await;
         let by_id = found.into_iter().flatten().map(|container| (container.id.clone(), container)).collect();
-        Ok(Containers { by_id, hosts: known.list("").iter().map(host).collect() })
+        let down = known.list("").iter().filter(|node| node.text("Status.State") == "down");
+        let down = down.map(|node| node.text("ID").to_owned()).collect();
+        Ok(Containers { by_id, down, hosts: known.list("").iter().map(host).collect() })
     }
 
     /// One line. A task without a container shows why it has none.
@@ -183,6 +189,13 @@ impl Containers {
             }
         };
         let node = task.text("NodeID");
+        let is_unknown = is_alive(task) && self.down.contains(node);
+        let unknown = is_unknown.then_some(("unknown", "Unknown (node is down)"));
+        if let Some((state, status)) = unknown.or(is_restarting(task).then_some(("restarting", "Restarting")))
+        {
+            row.retain(|(field, _)| !matches!(*field, "State" | "Status"));
+            row.extend([("State", state.to_owned()), ("Status", status.to_owned())]);
+        }
         row.extend([
             ("Service", key.to_owned()),
             ("Project", project.to_owned()),
@@ -193,6 +206,13 @@ impl Containers {
         ]);
         row
     }
+}
+
+/// Whether a task waits for the restart delay after the end of its predecessor.
+fn is_restarting(task: &Value) -> bool {
+    task.int("GantryRestartCount") > 0
+        && task.text("DesiredState") == "ready"
+        && task.text("Status.Err").is_empty()
 }
 
 /// Docker's container list has the health only in its status text: `Up 3 minutes (health: starting)`.

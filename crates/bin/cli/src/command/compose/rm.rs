@@ -89,6 +89,7 @@ pub async fn remove(
     report: &mut Report,
     context: &Context,
 ) -> Result<()> {
+    super::containers::warn_of_unreachable(chosen, context).await?;
     for service in chosen {
         context.client.execute(Call::delete(format!("/services/{}", segment(service.text("ID"))))).await?;
         report.say(project::key(service), "stopping", false);

@@ -5,7 +5,7 @@ use super::labels::stored_dependencies;
 use super::{Files, grace_period, mounted_files, project};
 use crate::command::service::update;
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use clap::Args;
 use gantry_compose::Project;
@@ -62,7 +62,12 @@ pub async fn stop(arguments: Stop, files: Files, context: &Context) -> Result<()
 pub async fn start(arguments: ServiceSelection, files: Files, context: &Context) -> Result<()> {
     let is_quiet = arguments.quiet || files.is_quiet();
     let (name, project) = project::named(files, context).await?;
-    let services = async || without_jobs(project::chosen(&name, &arguments.services, context).await);
+    let services = async || match project::chosen(&name, &arguments.services, context).await? {
+        none if none.is_empty() => {
+            Err(Error::invalid(format!("start the application {name}: it has no services. Run `gantry up`")))
+        }
+        chosen => without_jobs(Ok(chosen)),
+    };
     let change = |stored: &Value, service: &mut Component| {
         give_containers(stored, &mut service.spec);
         service.depends_on = start_order(&service.spec);
