@@ -15,6 +15,7 @@ use crate::rpc::dial::MAX_MESSAGE_BYTES;
 use crate::rpc::status::error_of;
 use gantry_model::id::NodeId;
 use gantry_model::node::{NodeDescription, NodeRole};
+use gantry_model::task::TaskState;
 use gantry_planner::Assignment;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -309,6 +310,11 @@ async fn report(agent: &Agent, channel: Channel, session: String) -> Result<()> 
         // The end of the session cancels this only while it waits, or while reports are on their way. Then
         // all reports are sent again.
         let reports = agent.shared.reports.take().await;
+        // Until the inventory has a new volume, the managers would take it for missing. `report_changes` logs errors.
+        if reports.iter().any(|(_, status)| status.state == TaskState::Ready && !status.volumes().is_empty())
+        {
+            drop(agent.report_volumes().await);
+        }
         let updates = serde_json::to_vec(&reports).map_err(|e| Error::from_cause("report", &e))?;
         if let Err(status) =
             client.update_status(StatusRequest { session_id: session.clone(), updates }).await
