@@ -60,6 +60,8 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// How long the source may take to remove its copies.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2 * 60);
+/// How long a service may be unhealthy on the target. Its container keeps running after that, but can be moved again.
+const UNHEALTHY_TIMEOUT: Duration = Duration::from_secs(2 * 60);
 /// After so many restarts of a task on the target, the move has failed. With their delays, that is at least a minute
 /// for a service that waits for its database.
 const MAX_RESTARTS: u32 = 7;
@@ -317,6 +319,7 @@ fn next_phase(draft: &mut Draft<'_>, item: Move<'_>) -> Option<Next> {
     let timeout = match status.phase {
         MovePhase::Copying => COPY_TIMEOUT,
         MovePhase::Cleaning => CLEANUP_TIMEOUT,
+        MovePhase::Starting if has_unhealthy_task(&draft.state, status) => UNHEALTHY_TIMEOUT,
         _ => OUTAGE_TIMEOUT,
     };
     // Each phase and each report of progress writes the resource.
@@ -341,6 +344,12 @@ fn next_phase(draft: &mut Draft<'_>, item: Move<'_>) -> Option<Next> {
         None => return None,
     };
     abort(state, status, &reason)
+}
+
+fn has_unhealthy_task(state: &State, status: &VolumeMoveStatus) -> bool {
+    state
+        .tasks_of_node(&status.target)
+        .any(|task| task.is_unhealthy() && status.services.contains(&task.service_name))
 }
 
 fn stop_users(draft: &mut Draft<'_>, status: &VolumeMoveStatus) -> Option<Next> {

@@ -86,6 +86,13 @@ impl Volume {
         Some(HostPath { application: owner.split_once('/')?.0, path: path.replace(ESCAPED_AT, "@") })
     }
 
+    pub(crate) fn check_name(record: &str) -> Result<(), FieldError> {
+        if Self::host_path(record).is_some() {
+            return Ok(());
+        }
+        check_volume_name(Self::name_of(record)).map_err(|error| FieldError::new("name", error))
+    }
+
     /// Names the data of a record in a message: `volume NAME` or `host path PATH`.
     pub fn describe(record: &str) -> String {
         Self::host_path(record)
@@ -122,10 +129,7 @@ impl Resource for Volume {
     type Status = ();
 
     fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError> {
-        if Self::host_path(&metadata.name).is_none() {
-            check_volume_name(Self::name_of(&metadata.name))
-                .map_err(|error| FieldError::new("name", error))?;
-        }
+        Self::check_name(&metadata.name)?;
         from_value(spec)
     }
 }

@@ -2,7 +2,6 @@
 
 use crate::volume::Volume;
 use crate::{FieldError, Metadata, Resource, from_value};
-use gantry_model::container::check_volume_name;
 use gantry_model::id::NodeId;
 use gantry_model::volume_move::{MovePhase, MovedVolume};
 use schemars::JsonSchema;
@@ -68,7 +67,7 @@ impl Resource for VolumeMove {
     type Status = VolumeMoveStatus;
 
     fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError> {
-        check_volume_name(Volume::name_of(&metadata.name)).map_err(|error| FieldError::new("name", error))?;
+        Volume::check_name(&metadata.name)?;
         from_value(spec)
     }
 }
