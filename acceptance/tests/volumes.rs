@@ -95,6 +95,8 @@ fn waits(nodes: &Nodes) {
     let drained = nodes.cli(1).try_run(["node", "update", "--availability", "drain", &host]);
     assert!(drained.err.contains("db (data)"), "{drained:?}");
     scale_to_zero(nodes);
+    let drained = nodes.cli(1).try_run(["node", "update", "--availability", "drain", &host]);
+    assert!(drained.err.contains("db (data)"), "also without a task: {drained:?}");
     nodes.docker(home).ok("volume prune -af");
     assert!(nodes.docker(home).fails("volume rm -f data").err.contains("in use by service db"));
     nodes.docker(1).ok("service scale -d db=1");

@@ -24,7 +24,7 @@ use gantry_model::task_volume::{LocalVolume, inventory_key};
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
 use gantry_resources::{RawResource, Resource};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// Limits for the anonymous volumes of a service. Images and nodes are not trusted.
@@ -264,16 +264,33 @@ pub fn locate(state: &State, task: &Task) -> Result<Option<Location>, Unavailabl
 }
 
 /// Like [`locate`], for the first replica of a service that need not exist.
-pub(crate) fn locate_service(state: &State, spec: &ServiceSpec) -> Result<Option<Location>, Unavailable> {
-    let task = Task {
+///
+/// # Errors
+///
+/// Says why its task would have to wait.
+pub fn locate_service(state: &State, spec: &ServiceSpec) -> Result<Option<Location>, Unavailable> {
+    locate(state, &first_task(state, spec))
+}
+
+/// Returns the names of the records that a service needs for its first replica and for its current tasks.
+pub fn service_records(state: &State, service: &Service) -> BTreeSet<String> {
+    if !has_bound_volumes(service) {
+        return BTreeSet::new();
+    }
+    let first = first_task(state, &service.spec);
+    let tasks = state.tasks_of_service(&service.id).map(AsRef::as_ref).filter(|task| is_live(task));
+    tasks.chain([&first]).flat_map(|task| record_names(state, task)).collect()
+}
+
+fn first_task(state: &State, spec: &ServiceSpec) -> Task {
+    Task {
         spec: spec.task_template.clone().into(),
         service_id: state.service_named(&spec.name).map(|service| service.id.clone()).unwrap_or_default(),
         service_name: spec.name.clone(),
         service_labels: spec.labels.clone(),
         slot: u64::from(!spec.mode.is_by_node()),
         ..Task::default()
-    };
-    locate(state, &task)
+    }
 }
 
 fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {

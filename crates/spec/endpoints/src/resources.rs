@@ -127,7 +127,7 @@ endpoints! {
 }
 
 /// A volume resource with its users.
-#[derive(Debug, Serialize, JsonSchema)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct BoundVolume {
     /// The name of the resource.

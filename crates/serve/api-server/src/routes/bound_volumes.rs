@@ -7,6 +7,7 @@ use gantry_endpoints::resources::{BoundVolume, ListBoundVolumes};
 use gantry_http_server::ApiError;
 use gantry_model::task::PendingCause;
 use gantry_planner::kinds::Admission;
+use gantry_planner::volume::service_records;
 use gantry_resources::volume::Volume;
 use std::collections::{BTreeSet, HashMap};
 
@@ -20,15 +21,17 @@ async fn list(daemon: Shared, _: ListBoundVolumes) -> Result<Vec<BoundVolume>, A
     let waiting = state.unplaced().filter(|task| task.status.pending_cause == Some(PendingCause::Volume));
     let waiting: HashMap<&str, &str> =
         waiting.map(|task| (task.service_name.as_str(), task.status.err.as_str())).collect();
+    let mut users = HashMap::<String, BTreeSet<String>>::new();
+    for service in state.services().iter() {
+        for record in service_records(&state, service) {
+            users.entry(record).or_default().insert(service.spec.name.clone());
+        }
+    }
     let mut all = Vec::new();
     for record in state.resources().all::<Volume>() {
         let (name, node_id) = (&record.metadata.name, &record.spec.node_id);
-        let tasks = state.tasks_of_node(node_id).filter(|task| {
-            !task.status.state.is_terminal()
-                && task.volumes.iter().any(|volume| volume.name == Volume::name_of(name))
-        });
-        let mut services: BTreeSet<String> = tasks.map(|task| task.service_name.clone()).collect();
-        // This reads the specs of all services, so it is done only for volumes without a task.
+        let mut services = users.remove(name).unwrap_or_default();
+        // This reads the specs of all services, so it is done only for the remaining volumes.
         if services.is_empty() {
             services.extend(<Volume as Admission>::users(&state, name));
         }

@@ -8,10 +8,11 @@ use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::{syntax, table};
 use clap::Args;
+use gantry_endpoints::resources::ListBoundVolumes;
 use gantry_model::node::{Availability, NodeRole, NodeSpec};
 use gantry_resources::volume::Volume;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Arguments.
 #[derive(Debug, Args)]
@@ -57,7 +58,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         }
         mv::evacuate(&arguments.node, context).await?;
     }
-    // This is only for a warning, and the user may not be allowed to read tasks.
+    // This is only for a warning, and the user may not be allowed to read volumes.
     let bound = if is_drain {
         bound_services(&arguments.node, context).await.unwrap_or_default()
     } else {
@@ -67,7 +68,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     table::line(&arguments.node);
     if !bound.is_empty() {
         eprintln!(
-            "WARNING: these services have volumes on {}. They stop, and wait until it is active again:",
+            "WARNING: these services have volumes on {}. They stop (jobs and one-off services finish first), and wait until it is active again:",
             arguments.node
         );
         bound.iter().for_each(|service| eprintln!("  {service}"));
@@ -83,19 +84,18 @@ async fn live_tasks(node: &str, context: &Context) -> Result<Vec<Value>> {
     context.client.json(Call::get("/tasks").query(query)).await
 }
 
-/// Returns the services that run on a node and cannot leave it, each with its volumes.
+/// Returns the services and jobs that cannot leave a node, each with its volumes and host paths.
 async fn bound_services(node: &str, context: &Context) -> Result<BTreeSet<String>> {
-    let mut bound = BTreeSet::new();
-    for task in &live_tasks(node, context).await? {
-        let volumes = task.list("Status.ContainerStatus.GantryVolumes");
-        let paths = pinned_paths(task);
-        let names = volumes.iter().map(|volume| volume.text("Name"));
-        let names: Vec<&str> = names.chain(paths.iter().map(String::as_str)).collect();
-        if !names.is_empty() {
-            bound.insert(format!("{} ({})", task.text("GantryServiceName"), names.join(", ")));
+    let node = object(Kind::Node, node, false, context).await?;
+    let mut bound = BTreeMap::<String, Vec<String>>::new();
+    let volumes = context.client.call(ListBoundVolumes {}).await?;
+    for volume in volumes.into_iter().filter(|volume| volume.node_id.as_str() == node.text("ID")) {
+        let name = Volume::host_path(&volume.name).map_or_else(|| volume.name.clone(), |it| it.path);
+        for service in volume.services {
+            bound.entry(service).or_default().push(name.clone());
         }
     }
-    Ok(bound)
+    Ok(bound.iter().map(|(service, names)| format!("{service} ({})", names.join(", "))).collect())
 }
 
 /// Returns the host paths that pin a task to its node.
