@@ -149,6 +149,48 @@ const ROUNDS: &[&[Fault]] = &[
             },
         },
     ],
+    // No task fails or waits in these.
+    &[
+        Fault {
+            service: "daemonizing",
+            prepare: |nodes, name| scripted(nodes, name, "--label gantry.lifecycle=compose", "exit 0"),
+            inject: set_flag,
+            expected: &["TaskFails", "exited with code 0"],
+            repair: clear_flag,
+        },
+        Fault {
+            service: "quitting",
+            prepare: |nodes, name| scripted(nodes, name, "--restart-condition none -p 8099:80", "exit 0"),
+            inject: set_flag,
+            expected: &["TasksMissing", "exited with code 0"],
+            repair: |nodes, name| {
+                clear_flag(nodes, name);
+                gantry(nodes, &format!("service update -d --force {name}"));
+            },
+        },
+        Fault {
+            service: "exporter",
+            prepare: |_, _| {},
+            inject: |nodes, name| {
+                create(nodes, 1, name, "--mode global --constraint node.labels.ssd==yes", &[])
+            },
+            expected: &["TasksMissing", "runs nowhere"],
+            repair: |nodes, _| gantry(nodes, "node update --label-add ssd=yes node1"),
+        },
+        Fault {
+            service: "sleeping",
+            prepare: |nodes, name| {
+                stateful(nodes, 2, name);
+                let labels = ["http.host=sleeping.test", "scale.min=0", "scale.idle=1s"];
+                let flags = labels.map(|label| format!("--label-add gantry.{label}")).join(" ");
+                gantry(nodes, &format!("service update -d {flags} {name}"));
+                running(nodes, 1, name, 0);
+            },
+            inject: |nodes, _| gantry(nodes, "node update --availability pause node2"),
+            expected: &["VolumeUnavailable", "cannot scale up from zero"],
+            repair: |nodes, _| gantry(nodes, "node update --availability active node2"),
+        },
+    ],
     // `gantry fault`. All its effects on containers but `kill` raise the same alert.
     &[
         Fault {

@@ -35,7 +35,7 @@ use crate::unallocated::Unallocated;
 use crate::volume::{self, Location};
 use filter::{Failures, Filter, NO_NODE, NodeWithLoad, Requirements};
 use gantry_model::id::ServiceId;
-use gantry_model::node::{Availability, Node, NodeState};
+use gantry_model::node::Node;
 use gantry_model::task::{NetworkAttachment, PendingCause, Task, TaskState};
 use gantry_resources::volume::Volume;
 use neighbors::Neighbors;
@@ -386,7 +386,7 @@ fn beside(field: &NodeCache, neighbors: &Neighbors) -> Vec<usize> {
 fn wait_for_data(
     draft: &mut Draft<'_>,
     handle: Handle,
-    Location { node, volume }: &Location,
+    data @ Location { node, .. }: &Location,
     needs: &Requirements,
     attachments: Vec<NetworkAttachment>,
 ) {
@@ -397,14 +397,9 @@ fn wait_for_data(
     let failed = failed_filters(needs, NodeWithLoad::new(&draft.state, node)).min_by_key(is_temporary);
     let mut failures = Failures::default();
     failed.into_iter().for_each(|filter| failures.count(filter, needs, node));
-    let obstacle = match node.availability() {
-        _ if node.status.state != NodeState::Ready => "is down".to_owned(),
-        Availability::Drain => "is drained".to_owned(),
-        Availability::Pause => "is paused".to_owned(),
-        Availability::Active => format!("cannot take the task: {}", failures.explain()),
-    };
-    let reason =
-        format!("{} is on node {}, which {obstacle}", Volume::describe(volume), node.description.hostname);
+    let reason = data
+        .outage()
+        .unwrap_or_else(|| data.explain(&format!("cannot take the task: {}", failures.explain())));
     let is_temporary = failed.as_ref().is_none_or(is_temporary);
     let status =
         if is_temporary { PendingStatus::for_node(&reason) } else { PendingStatus::for_volume(&reason) };

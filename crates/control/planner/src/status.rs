@@ -3,6 +3,7 @@
 use crate::draft::template_of;
 use crate::eligibility::is_open;
 use crate::state::State;
+use gantry_model::http_ingress::uses_http_ingress;
 use gantry_model::id::NodeId;
 use gantry_model::node::NodeState;
 use gantry_model::service::{Service, ServiceMode, ServiceStatus};
@@ -79,13 +80,17 @@ pub fn latest_tasks<'s>(state: &'s State, service: &Service) -> Vec<&'s Task> {
     slots.into_values().collect()
 }
 
-/// Returns the tasks of a service that have succeeded and will not be restarted.
+/// Returns the tasks of a service that have succeeded and will not be restarted. A service with a published port or
+/// a route has none: it is down when its program exits, whatever the exit code.
 pub fn finished_tasks<'s>(state: &'s State, service: &Service) -> Vec<&'s Task> {
     // A restart sets the desired state and creates the successor in one batch.
     let has_succeeded =
         |task: &Task| task.status.state == TaskState::Complete && task.desired_state == TaskState::Shutdown;
     // Most services have no such task, and need no grouping by slot.
-    if !state.tasks_of_service(&service.id).any(|task| has_succeeded(task)) {
+    if !state.tasks_of_service(&service.id).any(|task| has_succeeded(task))
+        || !service.spec.mode.is_job()
+            && (!service.spec.ports().is_empty() || uses_http_ingress(&service.spec))
+    {
         return Vec::new();
     }
     let mut tasks = latest_tasks(state, service);

@@ -17,7 +17,7 @@ use crate::state::State;
 use crate::table::Handle;
 use gantry_model::container::{check_volume_name, clean_path};
 use gantry_model::id::{NodeId, ServiceId};
-use gantry_model::node::{Node, NodeState};
+use gantry_model::node::{Availability, Node, NodeState};
 use gantry_model::service::{PortConfig, PublishMode, Service, ServiceMode, ServiceSpec, TaskSpec};
 use gantry_model::task::{Task, TaskState, TaskVolume};
 use gantry_model::task_volume::{LocalVolume, inventory_key};
@@ -38,6 +38,26 @@ pub struct Location {
     pub node: Arc<Node>,
     /// The name of the record of a volume that is there.
     pub volume: String,
+}
+
+impl Location {
+    /// Says that the node takes no tasks at all, if that is so.
+    pub fn outage(&self) -> Option<String> {
+        Some(self.explain(match self.node.availability() {
+            _ if self.node.status.state != NodeState::Ready => "is down",
+            Availability::Drain => "is drained",
+            Availability::Pause => "is paused",
+            Availability::Active => return None,
+        }))
+    }
+
+    pub(crate) fn explain(&self, obstacle: &str) -> String {
+        format!(
+            "{} is on node {}, which {obstacle}",
+            Volume::describe(&self.volume),
+            self.node.description.hostname
+        )
+    }
 }
 
 /// Why no node can give a task its data.

@@ -7,12 +7,14 @@ use crate::Monitor;
 use gantry_model::duration;
 use gantry_model::job::{JobProblem, JobProblemKind, Run, RunState};
 use gantry_model::node::{Node, NodeState, Reachability};
-use gantry_model::service::{Service, ServiceStatus, UpdateState};
+use gantry_model::service::{Service, ServiceMode, ServiceStatus, UpdateState};
 use gantry_model::task::{Task, TaskState};
+use gantry_model::time::Time;
 use gantry_planner::State;
 use gantry_planner::assignment::serves;
 use gantry_planner::job::{failed_runs, invalid_schedules, problems};
 use gantry_planner::status::{is_up_to_date, latest_tasks, service_status};
+use gantry_resources::application::{Application, DeploymentState, LABEL_STACK, service_key};
 use gantry_resources::certificate::Certificate;
 use jiff::Timestamp;
 use std::sync::Arc;
@@ -278,20 +280,21 @@ fn service_alert(
     let tasks: Vec<&Arc<Task>> = state.tasks_of_service(&service.id).filter(is_known).collect();
     let reason = reason(&tasks);
     let found = [
-        update(service, &reason, now),
+        update(state, service, &reason, now),
         loops.alert(state, service, rules.limits.task_fails),
         failed_job_service(state, service),
         missing(state, service, status, &reason, rules.limits.tasks_missing),
+        runs_nowhere(state, service, status, rules.limits.tasks_missing),
     ];
     let mut found = found.into_iter().flatten().filter(|alert| rules.has(&alert.rule)).peekable();
     let update = found.next_if(|alert| matches!(&*alert.rule, "UpdateTakenBack" | "UpdateFailed"));
     update.into_iter().chain(found.next()).collect()
 }
 
-fn update(service: &Service, reason: &str, now: Timestamp) -> Option<Alert> {
+fn update(state: &State, service: &Service, reason: &str, now: Timestamp) -> Option<Alert> {
     let name = &service.spec.name;
     let update = service.update_status.as_ref()?;
-    let seconds = |at: gantry_model::time::Time| now.as_second() - at.timestamp().as_second();
+    let seconds = |at: Time| now.as_second() - at.timestamp().as_second();
     match update.state {
         UpdateState::Paused | UpdateState::RollbackPaused => {
             let summary = format!("The update of {name} stands still: {}.{reason}", update.message);
@@ -310,6 +313,7 @@ fn update(service: &Service, reason: &str, now: Timestamp) -> Option<Alert> {
         // Only an automatic rollback leaves no previous spec. A manual one is a repair.
         UpdateState::RollbackCompleted
             if service.previous_spec.is_none()
+                && !was_deployed_since(state, service, update.completed_at)
                 && update.completed_at.is_some_and(|at| seconds(at) < ROLLBACK_WINDOW_SECS) =>
         {
             let summary = format!("The last update of {name} failed, and the old version is back.{reason}");
@@ -325,6 +329,34 @@ fn update(service: &Service, reason: &str, now: Timestamp) -> Option<Alert> {
     }
 }
 
+/// Whether a later deployment has confirmed the version that a service has.
+fn was_deployed_since(state: &State, service: &Service, time: Option<Time>) -> bool {
+    let application =
+        service.spec.labels.get(LABEL_STACK).and_then(|name| state.resources().get::<Application>(name));
+    application.iter().flat_map(|it| &it.status.deployments).any(|deployment| {
+        deployment.state == DeploymentState::Succeeded
+            && Some(deployment.started_at.into()) > time
+            && deployment.applied.contains(service_key(&service.spec))
+    })
+}
+
+/// Returns the alert for a global service that no node is eligible for, so that it has no desired tasks.
+fn runs_nowhere(state: &State, service: &Service, status: &ServiceStatus, timeout: u64) -> Option<Alert> {
+    let name = &service.spec.name;
+    let has_finished =
+        || latest_tasks(state, service).iter().any(|task| task.status.state == TaskState::Complete);
+    let is_nowhere =
+        service.spec.mode == ServiceMode::Global && status.desired_tasks == 0 && !service.spec.is_stopped();
+    (is_nowhere && !has_finished()).then(|| {
+        Alert::new("TasksMissing", Severity::Warning, name)
+            .summary(format!("Global service {name} runs nowhere: no active node meets its constraints."))
+            .advice(format!(
+                "Compare `gantry node ls` with its placement: `gantry service inspect --pretty {name}`"
+            ))
+            .after(timeout)
+    })
+}
+
 fn missing(
     state: &State,
     service: &Service,
@@ -338,15 +370,21 @@ fn missing(
         return None;
     }
     let severity = if running == 0 { Severity::Critical } else { Severity::Warning };
-    let summary = format!("Service {name} has {running} of {replicas} containers ready.{reason}");
     let latest = latest_tasks(state, service);
+    let has_exited =
+        latest.iter().any(|task| task.status.state == TaskState::Complete) && status.finished_tasks == 0;
+    let reason = if has_exited { " The reason: it exited with code 0, and is not restarted" } else { reason };
+    let summary = format!("Service {name} has {running} of {replicas} containers ready.{reason}");
+    // The delay is for problems that end by themselves.
+    let needs_user = latest.iter().any(|task| task.is_stopped_by_user() || task.is_paused());
+    let timeout = if needs_user || has_exited { 0 } else { timeout };
     let advice = if latest.iter().any(|task| task.is_unhealthy()) {
         format!(
             "An unhealthy container is not restarted. Check its log: `gantry service logs --tail 50 {name}`"
         )
     } else if latest.iter().any(|task| task.is_paused()) {
         "Let it continue in the application's directory: `gantry compose unpause`".to_owned()
-    } else if latest.iter().any(|task| task.status.state == TaskState::Failed)
+    } else if (has_exited || latest.iter().any(|task| task.status.state == TaskState::Failed))
         && service.lifecycle().is_compose()
     {
         format!(

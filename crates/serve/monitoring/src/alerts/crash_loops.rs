@@ -2,7 +2,7 @@
 
 use super::{Alert, Severity};
 use gantry_model::id::{ServiceId, TaskId};
-use gantry_model::service::Service;
+use gantry_model::service::{RestartCondition, Service};
 use gantry_model::task::{Task, TaskState};
 use gantry_model::time::Time;
 use gantry_planner::State;
@@ -38,6 +38,20 @@ fn ended_at(task: &Task) -> Option<Timestamp> {
     task.ended_at.or(task.status.timestamp).map(Time::timestamp)
 }
 
+/// With Compose's lifecycle, a program that should always run has also failed if it soon exits with 0. In Swarm, that is
+/// a common way to repeat a command.
+fn is_failure(task: &Task) -> bool {
+    if task.status.state != TaskState::Complete {
+        return matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
+    }
+    let condition = task.spec.restart_policy.as_ref().and_then(|policy| policy.condition).unwrap_or_default();
+    let run =
+        task.running_at.zip(ended_at(task)).map(|(started, ended)| ended.duration_since(started.timestamp()));
+    task.spec.lifecycle.is_compose()
+        && condition == RestartCondition::Any
+        && run.is_none_or(|run| run < MIN_STABLE_RUN)
+}
+
 impl Failures {
     /// Whether each replica has finished, or has run for twice as long as any restarted task lasted.
     fn is_stable(&self, state: &State, service: &Service, now: Timestamp) -> bool {
@@ -64,7 +78,7 @@ impl CrashLoops {
         for service in state.persistent_services() {
             let failed: Vec<(Timestamp, &Task)> = state
                 .tasks_of_service(&service.id)
-                .filter(|task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected))
+                .filter(|task| is_failure(task))
                 .filter_map(|task| Some((ended_at(task)?, &**task)))
                 .filter(|(time, task)| {
                     is_recent(*time) && is_up_to_date(service, task) && !service.has_stopped(task)
@@ -80,7 +94,10 @@ impl CrashLoops {
                 }
             }
             failures.has_recovered = failures.has_recovered || failures.is_stable(state, service, now);
-            failures.last_error.clone_from(&last.status.err);
+            failures.last_error = match last.status.state {
+                TaskState::Complete => "it exited with code 0".to_owned(),
+                _ => last.status.err.clone(),
+            };
             let first = first_failure(state, service, last);
             failures.since = first.and_then(ended_at);
             failures.first_task =
@@ -113,7 +130,9 @@ impl CrashLoops {
             Some(task) => {
                 format!("Check the log of its first failure: `gantry service logs --tail 50 {task}`")
             }
-            None => format!("See why its tasks fail: `gantry service ps --no-trunc {name}`"),
+            None => format!(
+                "Check `gantry service logs {name}`, and its tasks: `gantry service ps --no-trunc {name}`"
+            ),
         };
         Some(Alert::new("TaskFails", Severity::Critical, name).summary(summary).advice(advice).since(*since))
     }

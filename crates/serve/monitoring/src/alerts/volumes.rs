@@ -2,20 +2,23 @@
 
 use super::{Alert, Severity};
 use gantry_model::node::Node;
+use gantry_model::service::Service;
 use gantry_model::task::{PendingCause, Task};
 use gantry_model::task_volume::inventory_key;
 use gantry_model::volume_move::MovePhase;
-use gantry_planner::volume::RecordIndex;
+use gantry_planner::volume::{RecordIndex, Unavailable, locate_service};
 use gantry_planner::{State, volume_move};
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// A node reports a new volume about a second after its task does.
+/// A node reports changes of its volumes once a second.
 const PENDING_SECS: u64 = 5;
 /// A move stops its services on purpose, but should not take longer than this.
 const MOVE_PENDING_SECS: u64 = 60;
+
+const UNAVAILABLE_ADVICE: &str = "Make the node available again, or use `gantry volume move` if it is up. To see the nodes of all volumes: `gantry volume ls --cluster`";
 
 pub fn evaluate(state: &State) -> Vec<Alert> {
     let waiting = state.unplaced().filter(|task| task.status.pending_cause == Some(PendingCause::Volume));
@@ -27,10 +30,26 @@ pub fn evaluate(state: &State) -> Vec<Alert> {
         Alert::new("VolumeUnavailable", Severity::Critical, service)
             .since(task.created_at)
             .summary(format!("Service {service} waits for its data: {reason}."))
-            .advice("It starts as soon as it can reach its data. To see the nodes of all volumes: `gantry volume ls --cluster`")
+            .advice(UNAVAILABLE_ADVICE)
             .after(if is_moving { MOVE_PENDING_SECS } else { PENDING_SECS })
     });
-    unavailable.chain(duplicates(state)).chain(failed_moves(state)).collect()
+    let idle = state.persistent_services().filter_map(|service| cannot_scale_up(state, service));
+    unavailable.chain(idle).chain(duplicates(state)).chain(failed_moves(state)).collect()
+}
+
+/// A service that is scaled to zero has no task that would wait, but its next request would fail.
+fn cannot_scale_up(state: &State, service: &Service) -> Option<Alert> {
+    if service.replicas() != Some(0) || service.spec.is_stopped() {
+        return None;
+    }
+    let reason = match locate_service(state, &service.spec) {
+        Ok(location) => location?.outage()?,
+        Err(Unavailable::Moving(_)) => return None,
+        Err(reason) => reason.to_string(),
+    };
+    let name = &service.spec.name;
+    let alert = Alert::new("VolumeUnavailable", Severity::Critical, name).advice(UNAVAILABLE_ADVICE);
+    Some(alert.summary(format!("Service {name} cannot scale up from zero: {reason}.")).after(PENDING_SECS))
 }
 
 fn failed_moves(state: &State) -> impl Iterator<Item = Alert> {
@@ -65,7 +84,7 @@ fn duplicates(state: &State) -> Vec<Alert> {
     let alert = |(name, hostnames): (&str, Vec<&str>)| {
         Alert::new("VolumeDuplicated", Severity::Warning, name)
             .summary(format!("Volume {name} also exists on {}, where no service uses it.", hostnames.join(", ")))
-            .advice(format!("Check that it has no data that you need. Then remove it: `gantry --node {} volume rm --force {name}`", hostnames[0]))
+            .advice(format!("Check that it has no data that you need. Then remove the stopped containers that `gantry --node {0} ps -a --filter volume={name}` lists, and the copy: `gantry --node {0} volume rm --force {name}`", hostnames[0]))
             .after(PENDING_SECS)
     };
     copies.into_iter().map(alert).collect()

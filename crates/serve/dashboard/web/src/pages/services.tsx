@@ -3,7 +3,7 @@
 import { act, filters, get, type Json } from "../api";
 import { Curves, ofContainer, ofService } from "../chart";
 import { ApplicationLink, ImageLink, NodeLink, TaskLink } from "../everywhere";
-import { count, current, here, nodeName, nodes, services, stateOf, wayTo, type Port, type Service, type Task } from "../live";
+import { count, current, firing, here, nodeName, nodes, services, stateOf, wayTo, type Port, type Service, type Task } from "../live";
 import { Logs } from "../logs";
 import { to } from "../route";
 import { Specification } from "../specification";
@@ -72,12 +72,15 @@ export function Services() {
 
 export function Health({ service }: { service: Service }) {
   const { running, done, wanted } = count(service);
+  const has = (rule: string) => firing.value.some((alert) => alert.Rule === rule && alert.About === service.Name);
+  if (has("VolumeUnavailable")) return <State state="volume unavailable" as="bad" />;
+  if (has("TaskFails")) return <State state={`${running} of ${wanted} run, crash loop`} as="bad" />;
   if (service.Update?.State === "updating") return <State state="updating" as="busy" />;
   if (isTransient(service)) return <State state={running > 0 ? "running" : "between runs"} as="good" />;
   if (wanted === 0) return <State state="stopped" as="off" />;
   if (isJob(service)) return <State state={`${done} of ${wanted} done`} as={done >= wanted ? "good" : "busy"} />;
   if (done >= wanted) return <State state="done" as="good" />;
-  const isTroubled = current(service).some((task) => task.Error);
+  const isTroubled = has("TasksMissing") || current(service).some((task) => task.Error);
   return <State state={`${running} of ${wanted - done} run`} as={running + done >= wanted ? "good" : isTroubled ? "bad" : "busy"} />;
 }
 
