@@ -169,6 +169,16 @@ const ROUNDS: &[&[Fault]] = &[
             },
         },
         Fault {
+            service: "forking",
+            prepare: |nodes, name| scripted(nodes, name, "--limit-memory 16m", "sh -c 'x=$(yes)'; sleep 600"),
+            inject: set_flag,
+            expected: &["OutOfMemory", "out of memory (limit 16 MiB)"],
+            repair: |nodes, name| {
+                clear_flag(nodes, name);
+                gantry(nodes, &format!("service update -d --force {name}"));
+            },
+        },
+        Fault {
             service: "exporter",
             prepare: |_, _| {},
             inject: |nodes, name| {

@@ -101,6 +101,9 @@ pub struct StateView {
     pub error: String,
     /// Whether the kernel killed one of its processes in the last run because of missing memory.
     pub oom_killed: bool,
+    /// The out-of-memory kills that were seen during the last run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub oom_kills: Option<OomKills>,
     /// Whether nobody saw the end of its last run, because its monitor or the machine died.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_lost: bool,
@@ -118,18 +121,29 @@ pub struct StateView {
     pub health: Option<Health>,
 }
 
+/// The processes of a running container that the kernel has killed for lack of memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OomKills {
+    /// How many there were since the container started.
+    pub count: u64,
+    /// When the last one was noticed.
+    pub last_at: Timestamp,
+}
+
+/// Describes an out-of-memory kill. `limit` is the container's memory limit in bytes, or 0.
+pub fn describe_oom(limit: i64) -> String {
+    match limit {
+        ..=0 => "out of memory (no limit set)".to_owned(),
+        _ => format!("out of memory (limit {} MiB)", limit >> 20),
+    }
+}
+
 impl StateView {
     /// Describes the out-of-memory kill that ended the last run, if there was one. `limit` is the container's memory
     /// limit in bytes, or 0.
     pub fn oom_reason(&self, limit: i64) -> Option<String> {
         // A container can outlive the kill of a child process, and exit much later for another reason.
-        if !self.oom_killed || self.exit_code != SIGKILL_EXIT_CODE {
-            return None;
-        }
-        Some(match limit {
-            ..=0 => "out of memory (no limit set)".to_owned(),
-            _ => format!("out of memory (limit {} MiB)", limit >> 20),
-        })
+        (self.oom_killed && self.exit_code == SIGKILL_EXIT_CODE).then(|| describe_oom(limit))
     }
 
     /// When it last started or ended.

@@ -253,6 +253,8 @@ pub async fn watch(monitor: Arc<Monitor>, stop: CancellationToken) {
     let mut http_errors = http_errors::HttpErrors::default();
     let rebooted_at = reboot::detect(&monitor);
     while stop.run_until_cancelled(tokio::time::sleep(EVALUATION_INTERVAL)).await.is_some() {
+        let containers = monitor.engine.containers.clone();
+        drop(gantry_task::spawn_blocking(move || containers.poll_oom_kills()).await);
         let now = Timestamp::now();
         let refused = current.refresh(monitor.settings.alert_rules.as_deref(), &monitor.name);
         let mut found = http_errors.evaluate(&monitor, current.rules.limits.http_errors).await;

@@ -133,6 +133,7 @@ impl Containers {
             record.state.error.clear();
             record.state.lease_expired = false;
             record.state.oom_killed = false;
+            record.state.oom_kills = None;
             record.state.is_halted = false;
             if let Some(health) = &mut record.state.health {
                 (health.status, health.failing_streak) = (HealthStatus::Starting, 0);

@@ -7,6 +7,7 @@ use crate::devices;
 use crate::error::{Conflict, Error, Result, rejected};
 use crate::request::{Change, ChangeKind, CommitRequest, ProcessList, ResultStream};
 use crate::stats::{self, BlkioEntry, CpuStats, MemoryStats, Stats};
+use crate::view::OomKills;
 use gantry_dockerfile::apply_changes;
 use gantry_images::create::{LayerSource, NewImage, NewLayer};
 use gantry_model::container::ContainerStatus;
@@ -35,6 +36,25 @@ impl Containers {
         .await?;
         self.index.event(&container, "top", &[]);
         Ok(processes)
+    }
+
+    /// Records new out-of-memory kills in running containers, and emits the event `oom` for them. A monitor reports
+    /// them only when its container exits, but a database outlives the kill of a worker process. Blocks.
+    pub fn poll_oom_kills(&self) {
+        for container in self.index.all().iter().filter(|_| self.context.config.has_cgroups) {
+            let Some(run) = container.run() else { continue };
+            let count = devices::cgroup(&self.cgroup_of(container)).map_or(0, |cgroup| cgroup.oom_kills());
+            {
+                let state = &mut container.record().state;
+                if count <= state.oom_kills.map_or(0, |known| known.count) || run.has_ended() {
+                    continue;
+                }
+                state.oom_killed = true;
+                state.oom_kills = Some(OomKills { count, last_at: Timestamp::now() });
+            }
+            self.index.save_later(container);
+            self.index.event(container, "oom", &[]);
+        }
     }
 
     /// The path of a container's cgroup; `None` if this engine has no cgroups.

@@ -4,14 +4,18 @@ use super::certificates::expiry;
 use super::rules::{Limits, Rules};
 use super::{Alert, Severity};
 use crate::Monitor;
-use gantry_engine::{ContainerView, HealthStatus};
+use gantry_engine::{ContainerView, HealthStatus, describe_oom};
+use gantry_executor::LABEL_SERVICE_NAME;
 use gantry_linux::host::Disk;
 use gantry_model::container::ContainerStatus;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use std::path::Path;
 
 /// With less free space than this, in percent, hardly anything works.
 const CRITICAL_FREE_PERCENT: u64 = 3;
+/// How long an out-of-memory kill is reported.
+const OOM_WINDOW: SignedDuration = SignedDuration::from_mins(10);
+
 /// All alerts of this node.
 pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
     let limits = &rules.limits;
@@ -21,7 +25,9 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
     alerts.extend(controllers(monitor));
     alerts.extend(job_trace(monitor));
     alerts.extend(faults(monitor));
-    alerts.extend(monitor.engine.containers.each().filter_map(|view| container(&view, limits)));
+    for view in monitor.engine.containers.each() {
+        alerts.extend(container(&view, limits).into_iter().chain(out_of_memory(&view)));
+    }
     alerts.retain(|alert| rules.has(&alert.rule));
     alerts
 }
@@ -102,6 +108,23 @@ fn controllers(monitor: &Monitor) -> impl Iterator<Item = Alert> {
         );
         let alert = Alert::new("ControllerFails", Severity::Critical, failure.controller).summary(summary);
         alert.advice("It keeps retrying. See the daemon's log: `journalctl -u gantry`").after(60)
+    })
+}
+
+/// Returns the alert for a container that keeps running after the kernel has killed some of its processes.
+fn out_of_memory(view: &ContainerView) -> Option<Alert> {
+    let kills = view.state.oom_kills.filter(|_| view.state.alive())?;
+    let name = &view.name;
+    let about = view.spec.program.labels.get(LABEL_SERVICE_NAME).unwrap_or(name);
+    let reason = describe_oom(view.spec.resources.memory);
+    (Timestamp::now().duration_since(kills.last_at) < OOM_WINDOW).then(|| {
+        Alert::new("OutOfMemory", Severity::Warning, about)
+            .summary(format!(
+                "The kernel has killed {} of the processes in container {name}: {reason}.",
+                kills.count
+            ))
+            .advice(format!("Give it more memory, or find what uses it: `gantry logs --tail 50 {name}`"))
+            .since(Some(kills.last_at))
     })
 }
 

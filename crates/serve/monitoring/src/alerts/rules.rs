@@ -32,6 +32,7 @@ const BUILT_IN: &[&str] = &[
     "ClockOff",
     "ContainerFails",
     "ContainerUnhealthy",
+    "OutOfMemory",
     "DiskFilling",
     "DiskFull",
     "CertificateExpires",
