@@ -191,7 +191,7 @@ const ROUNDS: &[&[Fault]] = &[
             service: "sleeping",
             prepare: |nodes, name| {
                 stateful(nodes, 2, name);
-                let labels = ["http.host=sleeping.test", "scale.min=0", "scale.idle=1s"];
+                let labels = ["http.host=sleeping.test", "scale.min=0", "scale.max=1", "scale.idle=1s"];
                 let flags = labels.map(|label| format!("--label-add gantry.{label}")).join(" ");
                 gantry(nodes, &format!("service update -d {flags} {name}"));
                 running(nodes, 1, name, 0);

@@ -97,6 +97,12 @@ fn waits(nodes: &Nodes) {
     scale_to_zero(nodes);
     let drained = nodes.cli(1).try_run(["node", "update", "--availability", "drain", &host]);
     assert!(drained.err.contains("db (data)"), "also without a task: {drained:?}");
+    let window = format!(
+        "maintenance create disk --schedule @yearly --duration 1h --constraint node.hostname=={host}"
+    );
+    let planned = nodes.cli(1).try_run(window.split(' '));
+    assert!(planned.err.contains("db (data) is down during the window"), "{planned:?}");
+    nodes.cli(1).ok("maintenance rm disk");
     nodes.docker(home).ok("volume prune -af");
     assert!(nodes.docker(home).fails("volume rm -f data").err.contains("in use by service db"));
     nodes.docker(1).ok("service scale -d db=1");

@@ -4,6 +4,7 @@ use crate::command::compose::project::ensure_cluster;
 use crate::command::each::call_each;
 use crate::command::inspect::{self, Kind, KindArgs};
 use crate::command::job::local;
+use crate::command::node::update::bound_services;
 use crate::command::settings::{Listing, merged};
 use crate::context::Context;
 use crate::error::Result;
@@ -102,7 +103,14 @@ impl Maintenance {
             Ok(count) if count == info.int("Swarm.Nodes") => {
                 eprintln!("WARNING: it drains all nodes, so nothing runs meanwhile");
             }
-            _ => {}
+            // The user may not be allowed to read volumes.
+            _ => {
+                for service in bound_services(&window.nodes, context).await.unwrap_or_default() {
+                    eprintln!(
+                        "WARNING: {service} is down during the window, unless you move its data to another node"
+                    );
+                }
+            }
         }
         Ok(())
     }

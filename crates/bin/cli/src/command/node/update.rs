@@ -60,7 +60,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
     // This is only for a warning, and the user may not be allowed to read volumes.
     let bound = if is_drain {
-        bound_services(&arguments.node, context).await.unwrap_or_default()
+        bound_services(std::slice::from_ref(&arguments.node), context).await.unwrap_or_default()
     } else {
         BTreeSet::new()
     };
@@ -84,12 +84,15 @@ async fn live_tasks(node: &str, context: &Context) -> Result<Vec<Value>> {
     context.client.json(Call::get("/tasks").query(query)).await
 }
 
-/// Returns the services and jobs that cannot leave a node, each with its volumes and host paths.
-async fn bound_services(node: &str, context: &Context) -> Result<BTreeSet<String>> {
-    let node = object(Kind::Node, node, false, context).await?;
+/// Returns the services and jobs that cannot leave some nodes, each with its volumes and host paths.
+pub async fn bound_services(nodes: &[String], context: &Context) -> Result<BTreeSet<String>> {
+    let mut ids = BTreeSet::new();
+    for node in nodes {
+        ids.insert(object(Kind::Node, node, false, context).await?.text("ID").to_owned());
+    }
     let mut bound = BTreeMap::<String, Vec<String>>::new();
     let volumes = context.client.call(ListBoundVolumes {}).await?;
-    for volume in volumes.into_iter().filter(|volume| volume.node_id.as_str() == node.text("ID")) {
+    for volume in volumes.into_iter().filter(|volume| ids.contains(volume.node_id.as_str())) {
         let name = Volume::host_path(&volume.name).map_or_else(|| volume.name.clone(), |it| it.path);
         for service in volume.services {
             bound.entry(service).or_default().push(name.clone());
