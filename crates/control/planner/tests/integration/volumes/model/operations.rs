@@ -54,6 +54,7 @@ operations![
     StartContainer,
     Prune,
     Drain,
+    Maintenance,
     Move,
     CancelMove,
     Backup,
@@ -122,6 +123,7 @@ impl Model {
             Operation::Drain => {
                 self.world.change_node(number, |node| node.spec.availability = Availability::Drain)
             }
+            Operation::Maintenance => self.drain_in_turn(),
             Operation::Move if self.machines.values().all(|it| it.unmounted.is_none()) => {
                 self.move_volume(number)
             }
@@ -274,6 +276,16 @@ impl Model {
             ..Service::clone(&self.service(index).expect("the service"))
         };
         self.world.apply(&[Change::replace(Object::Service(Box::new(service)))]);
+    }
+
+    /// Drains one node after the other for a moment, as for an upgrade of the operating system.
+    fn drain_in_turn(&mut self) {
+        for number in 1..=NODES {
+            for availability in [Availability::Drain, Availability::Active] {
+                self.world.change_node(number, |node| node.spec.availability = availability);
+                self.seconds(3);
+            }
+        }
     }
 
     /// Runs `docker stop`.
