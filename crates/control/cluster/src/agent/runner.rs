@@ -71,6 +71,14 @@ struct GoalUpdate {
     index: u64,
 }
 
+/// What the runners of a node share.
+pub struct RunnerContext {
+    pub reports: Arc<Reports>,
+    pub everywhere: SettledIndex,
+    pub lease: Lease,
+    pub writers: StoppingWriters,
+}
+
 /// A runner's handle.
 pub struct Runner {
     task: Shared<Task>,
@@ -81,15 +89,14 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// Starts a runner for a task.
+    /// Starts a runner for a task. It first waits until a `previous` runner of the same task has removed its container
+    /// and its reports.
     pub fn start(
         task: Shared<Task>,
         controller: Arc<dyn TaskController>,
-        reports: Arc<Reports>,
-        everywhere: SettledIndex,
-        lease: Lease,
-        writers: StoppingWriters,
+        RunnerContext { reports, everywhere, lease, writers }: RunnerContext,
         goal: Goal,
+        previous: Option<Runner>,
     ) -> Self {
         let (sender, goal_update) = watch::channel(GoalUpdate { goal, index: 0 });
         if goal >= Goal::Stop {
@@ -104,7 +111,13 @@ impl Runner {
             writers: writers.clone(),
             goal_update,
         };
-        Self { task, writers, reports, goal_update: sender, handle: gantry_task::spawn(driver.run()) }
+        Self {
+            task,
+            writers,
+            reports,
+            goal_update: sender,
+            handle: gantry_task::spawn(driver.run(previous.map(|runner| runner.handle))),
+        }
     }
 
     /// Changes the goal. It only moves forward.
@@ -119,6 +132,11 @@ impl Runner {
             }
             further
         });
+    }
+
+    /// Whether it has reached [`Goal::Gone`].
+    pub fn is_finished(&self) -> bool {
+        self.handle.is_finished()
     }
 
     /// Ends the runner without touching the container.
@@ -148,7 +166,10 @@ enum RunOutcome {
 }
 
 impl Driver {
-    async fn run(mut self) {
+    async fn run(mut self, previous: Option<JoinHandle<()>>) {
+        if let Some(previous) = previous {
+            drop(previous.await);
+        }
         let id = self.task.id.clone();
         if !self.reports.get(&id).is_some_and(|status| status.state.is_terminal()) {
             let end = self.live(&id).await;
@@ -429,18 +450,23 @@ mod tests {
     ) -> (Runner, Arc<Reports>) {
         let reports = Arc::new(Reports::new(Default::default()));
         let (everywhere, lease) = (SettledIndex(settled), Lease::default());
-        (
-            Runner::start(
-                task.into(),
-                controller,
-                Arc::clone(&reports),
-                everywhere,
-                lease,
-                writers,
-                Goal::Run,
-            ),
-            reports,
-        )
+        let context = RunnerContext { reports: Arc::clone(&reports), everywhere, lease, writers };
+        (Runner::start(task.into(), controller, context, Goal::Run, None), reports)
+    }
+
+    #[tokio::test]
+    async fn a_task_that_is_assigned_again_waits_until_its_old_container_is_removed() {
+        // With a network, it runs on for a while after it is told to stop.
+        let task = Task { networks_attachments: vec![NetworkAttachment::default()], ..Task::default() };
+        let (controller, settled) = (Arc::new(Stoppable::default()), watch::channel(0).1);
+        let (old, reports) = run(task.clone(), Arc::clone(&controller), settled.clone());
+        reports.take().await;
+        old.want(Goal::Gone, 0);
+        let (everywhere, lease, writers) = (SettledIndex(settled), Lease::default(), old.writers.clone());
+        let context = RunnerContext { reports: Arc::clone(&reports), everywhere, lease, writers };
+        let _new = Runner::start(task.into(), Arc::new(Stoppable::default()), context, Goal::Run, Some(old));
+        while reports.take().await[0].1.state != TaskState::Running {}
+        assert!(!controller.stops.lock().is_empty());
     }
 
     #[tokio::test]

@@ -1,6 +1,6 @@
 //! The worker makes the node's tasks match its assignment.
 
-use super::runner::{Runner, SettledIndex, StoppingWriters};
+use super::runner::{Runner, RunnerContext, SettledIndex, StoppingWriters};
 use super::{Agent, AgentConfig, ReceivedAssignment, disk};
 use crate::executor::{HttpIngressUpdate, ImageSource, MoveClient, TaskContext};
 use gantry_model::id::{ConfigId, SecretId, TaskId};
@@ -22,6 +22,8 @@ struct Worker {
     agent: Agent,
     hostname: String,
     runners: BTreeMap<TaskId, Runner>,
+    /// The runners of tasks that have left the assignment. After a restore of the store, such a task can come back.
+    removing: BTreeMap<TaskId, Runner>,
     writers: StoppingWriters,
     move_client: MoveClient,
     /// The moves of volumes that the executor follows; `None` at first, and after an error.
@@ -38,6 +40,7 @@ pub async fn run(agent: Agent) {
         agent: agent.clone(),
         hostname,
         runners: BTreeMap::new(),
+        removing: BTreeMap::new(),
         writers: StoppingWriters::default(),
         move_client: move_client(&agent.shared.config, agent.shared.stop.clone()),
         moves: None,
@@ -154,10 +157,12 @@ impl Worker {
     }
 
     fn remove(&mut self, listed: &BTreeSet<TaskId>) {
+        self.removing.retain(|_, runner| !runner.is_finished());
         let gone: Vec<TaskId> = self.runners.keys().filter(|task| !listed.contains(*task)).cloned().collect();
         for task in gone {
             if let Some(runner) = self.runners.remove(&task) {
                 runner.want(Goal::Gone, 0);
+                self.removing.insert(task, runner);
             }
         }
         self.agent.shared.reports.retain(listed);
@@ -195,15 +200,9 @@ impl Worker {
         let controller = self.agent.shared.config.executor.controller(context, images);
         let reports = self.agent.shared.reports.clone();
         let everywhere = SettledIndex(self.agent.shared.settled.subscribe());
-        let runner = Runner::start(
-            task.clone(),
-            controller,
-            reports,
-            everywhere,
-            self.agent.shared.lease.clone(),
-            self.writers.clone(),
-            goal,
-        );
+        let (lease, writers) = (self.agent.shared.lease.clone(), self.writers.clone());
+        let shared = RunnerContext { reports, everywhere, lease, writers };
+        let runner = Runner::start(task.clone(), controller, shared, goal, self.removing.remove(&task.id));
         self.runners.insert(task.id.clone(), runner);
     }
 
