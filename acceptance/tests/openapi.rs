@@ -130,8 +130,13 @@ fn reads(nodes: &Nodes) {
         let is_seen = succeeded.iter().any(|called| is_instance(called, path));
         (item["get"]["tags"][0] != "internal" && !is_seen).then_some(id)
     });
-    // These need an OpenID Connect provider, an ACME server and a scheduler. Their schemas are also those of lists.
-    let expected = ["InspectProvider", "InspectCertificateResource", "InspectSchedulerTask"];
+    // These need an OpenID Connect provider, an ACME server, a second node and a scheduler. Their schemas are also those of lists.
+    let expected = [
+        "InspectProvider",
+        "InspectCertificateResource",
+        "InspectVolumeMoveResource",
+        "InspectSchedulerTask",
+    ];
     assert_eq!(unseen.collect::<Vec<_>>(), expected);
 }
 
