@@ -4,7 +4,7 @@ use crate::container::Mount;
 use crate::digest::Digest;
 use crate::id::ServiceId;
 use crate::service::{LABEL_STACK, ServiceSpec, TaskSpec};
-use crate::task::{Task, TaskStatus, TaskVolume};
+use crate::task::{Task, TaskState, TaskStatus, TaskVolume};
 use crate::task_template::{TaskValues, TemplateInput};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -171,8 +171,13 @@ impl TaskSpec {
             let binds = spec.mounts().iter().filter(|mount| !mount.is_volume() && mount.is_writable_data());
             binds.map(|mount| &mount.target).collect::<BTreeSet<_>>()
         });
+        !own.is_disjoint(&others) || self.may_inherit(other)
+    }
+
+    /// Whether both write data, and one of them does so through `volumes_from`.
+    pub fn may_inherit(&self, other: &Self) -> bool {
         let inherits = self.writable_volumes_from().chain(other.writable_volumes_from()).next().is_some();
-        !own.is_disjoint(&others) || inherits && self.writes_data() && other.writes_data()
+        inherits && self.writes_data() && other.writes_data()
     }
 }
 
@@ -222,9 +227,12 @@ impl Task {
         let is_sibling = self.service_id == stopping.service_id && self.slot != stopping.slot;
         let is_handover = self.service_id == stopping.service_id && !self.spec.handover.is_empty();
         let stack = self.service_labels.get(LABEL_STACK);
-        let is_same_stack = stack.is_some() && stack == stopping.service_labels.get(LABEL_STACK);
+        // Only a possible predecessor is worth a delay on a mere suspicion.
+        let is_renamed = stopping.desired_state >= TaskState::Remove
+            && stack.is_some()
+            && stack == stopping.service_labels.get(LABEL_STACK);
         let shares_data = !self.writable_data().is_disjoint(&stopping.writable_data())
-            || is_same_stack && self.spec.may_alias(&stopping.spec);
+            || (is_renamed || self.service_id == stopping.service_id) && self.spec.may_alias(&stopping.spec);
         !is_sibling && !is_handover && shares_data
     }
 
@@ -423,5 +431,22 @@ mod tests {
         assert_eq!(matches("db-{{.Task.Slot}}"), [("db-1", 1), ("db-12", 12), ("db-120", 120)]);
         assert_eq!(matches("db-{{.Task.Slot}}0"), [("db-120", 12)]);
         assert_eq!(matches("{{.Node.Hostname}}"), [("host1", 0)]);
+    }
+
+    #[test]
+    fn other_host_paths_at_the_same_mount_point_delay_only_a_possible_successor() {
+        let task = |service: u8, source: &str, desired_state| {
+            let container = json!({"Mounts": [{"Type": "bind", "Source": source, "Target": "/data"}]});
+            Task {
+                service_id: ServiceId::from_random([service; 17]),
+                service_labels: [(LABEL_STACK.to_owned(), "shop".to_owned())].into(),
+                spec: serde_json::from_value(json!({"ContainerSpec": container})).unwrap(),
+                desired_state,
+                ..Task::default()
+            }
+        };
+        let new = task(1, "/shop/link", TaskState::Running);
+        assert!(new.waits_for(&task(2, "/shop/data", TaskState::Remove)));
+        assert!(!new.waits_for(&task(2, "/shop/data", TaskState::Shutdown)));
     }
 }

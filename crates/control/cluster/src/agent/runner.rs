@@ -46,9 +46,10 @@ impl SettledIndex {
 pub struct StoppingWriters(watch::Sender<BTreeMap<TaskId, Task>>);
 
 impl StoppingWriters {
-    fn insert(&self, task: &Task, reports: &Reports) {
+    fn insert(&self, task: &Task, goal: Goal, reports: &Reports) {
+        let desired_state = if goal >= Goal::Remove { TaskState::Remove } else { TaskState::Shutdown };
         // The first task of a service learns of its anonymous volumes only from its own container.
-        let task = Task { status: reports.get(&task.id).unwrap_or_default(), ..task.clone() };
+        let task = Task { status: reports.get(&task.id).unwrap_or_default(), desired_state, ..task.clone() };
         if task.spec.writes_data() || !task.writable_data().is_empty() {
             self.0.send_modify(|all| drop(all.insert(task.id.clone(), task)));
         }
@@ -100,7 +101,7 @@ impl Runner {
     ) -> Self {
         let (sender, goal_update) = watch::channel(GoalUpdate { goal, index: 0 });
         if goal >= Goal::Stop {
-            writers.insert(&task, &reports);
+            writers.insert(&task, goal, &reports);
         }
         let driver = Driver {
             task: task.clone(),
@@ -125,7 +126,7 @@ impl Runner {
         self.goal_update.send_if_modified(|now| {
             let further = goal > now.goal;
             if now.goal < Goal::Stop && goal >= Goal::Stop {
-                self.writers.insert(&self.task, &self.reports);
+                self.writers.insert(&self.task, goal, &self.reports);
             }
             if further {
                 *now = GoalUpdate { goal, index };

@@ -268,7 +268,7 @@ fn was_migrated(state: &State, service: &Service, old: &Task) -> bool {
             task.created_at >= since
                 && task.may_have_run()
                 && (task.spec.lifecycle == Lifecycle::Once || Some(&task.spec.container_spec) != previous)
-                && (task.spec.mounts().iter().any(is_shared) || task.spec.may_alias(&old.spec))
+                && (task.spec.mounts().iter().any(is_shared) || task.spec.may_inherit(&old.spec))
         })
     })
 }
