@@ -27,6 +27,7 @@ const APPLICATION_CASES: &[Case<Fixture>] = &[
     full("a container and its successor never write at once", one_writer),
     full("a Compose file can give each replica its own volume", per_replica),
     full("a change that leaves an anonymous volume behind warns or is refused", left_behind),
+    full("down --volumes keeps a volume that has become external", external),
 ];
 
 const CLUSTER_APPLICATION_CASES: &[Case<Fixture>] = &[
@@ -570,4 +571,20 @@ fn unreachable(fixture: &Fixture) {
         let left = fixture.nodes.docker(3).ok("ps -aq");
         wait::that(left.is_empty(), left)
     });
+}
+
+fn external(fixture: &Fixture) {
+    let file = |volume: &str| {
+        format!(
+            "services: {{db: {{image: 'sample:1', volumes: ['data:/data', /other]}}}}\nvolumes: {{data: {volume}}}"
+        )
+    };
+    fixture.up(&file("{}"));
+    for words in [&["down", "--volumes", "db"][..], &["down", "--volumes"]] {
+        fixture.up(&file("{external: true, name: app_data}"));
+        fixture.done(words);
+        // Now only the file says that it is external.
+        fixture.done(&["down", "--volumes"]);
+        assert_eq!(fixture.nodes.docker(1).ok("volume ls -q"), "app_data");
+    }
 }

@@ -62,7 +62,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let is_quiet = arguments.quiet || files.is_quiet();
     let (name, project) = project::named(files, context).await?;
     if arguments.dry_run {
-        return preview::down(&name, &arguments.services, arguments.volumes, context).await;
+        return preview::down(&name, project.as_ref(), &arguments.services, arguments.volumes, context).await;
     }
     let mut report = Report::new(is_quiet);
     let info: Value = context.client.get("/info").await?;
@@ -84,7 +84,8 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         Err(Error::Daemon { status: 503, .. }) if info.text("Swarm.LocalNodeState") == "inactive" => {
             report.say(&name, "nothing runs", true);
             return if arguments.volumes {
-                remove_volumes_of(&name, |_| true, &mut report, context).await
+                let external = project::external_volumes(project.as_ref(), &[]);
+                remove_volumes_of(&name, |volume| !external.contains(volume), &mut report, context).await
             } else {
                 Ok(())
             };
@@ -134,7 +135,14 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     deployments.require_generation(generation).await?;
     resources::forget_data(&name, context).await?;
     if arguments.volumes {
-        remove_volumes(&name, &info, &mut report, context).await?;
+        remove_volumes(
+            &name,
+            &project::external_volumes(project.as_ref(), &services),
+            &info,
+            &mut report,
+            context,
+        )
+        .await?;
     }
     let Some(project) = &project else { return Ok(()) };
     if let Some(which) = &arguments.rmi {
@@ -237,8 +245,15 @@ pub async fn wait_gone(name: &str, more: &[String], node: &Context) -> Result<()
 }
 
 /// Removes the volumes on all nodes. Those of a node that can't be reached stay, and that is an error.
-async fn remove_volumes(name: &str, info: &Value, report: &mut Report, context: &Context) -> Result<()> {
-    remove_volumes_of(name, |_| true, report, context).await?;
+async fn remove_volumes(
+    name: &str,
+    external: &BTreeSet<&str>,
+    info: &Value,
+    report: &mut Report,
+    context: &Context,
+) -> Result<()> {
+    let is_own = |volume: &str| !external.contains(volume);
+    remove_volumes_of(name, is_own, report, context).await?;
     if info.int("Swarm.Nodes") < 2 {
         return Ok(());
     }
@@ -248,7 +263,7 @@ async fn remove_volumes(name: &str, info: &Value, report: &mut Report, context: 
         let there = context.on_node(node.text("ID"));
         let removed = async {
             wait_gone(name, &[], &there).await?;
-            remove_volumes_of(name, |_| true, report, &there).await
+            remove_volumes_of(name, is_own, report, &there).await
         };
         if let Err(error) = removed.await {
             left.push(format!("node {}: {}", node.text("Description.Hostname"), error.sentence()));

@@ -47,7 +47,13 @@ pub fn print_services(
 }
 
 /// Prints a line for each thing that `down` would remove.
-pub async fn down(name: &str, services: &[String], with_volumes: bool, context: &Context) -> Result<()> {
+pub async fn down(
+    name: &str,
+    project: Option<&gantry_compose::Project>,
+    services: &[String],
+    with_volumes: bool,
+    context: &Context,
+) -> Result<()> {
     // A node that is in no cluster has no services.
     let known = project::services(name, context).await.unwrap_or_default();
     let is_meant = |key: &str| services.is_empty() || services.iter().any(|wanted| wanted == key);
@@ -63,12 +69,14 @@ pub async fn down(name: &str, services: &[String], with_volumes: bool, context: 
         println!("remove network {}", network.text("Name"));
     }
     if with_volumes {
+        let external = project::external_volumes(project, &known);
         let query = Query::new().filters(&[format!("label={LABEL_PROJECT}={name}")])?;
         for node in Nodes::all(context).await? {
             let volumes: Value = node.client.json(Call::get("/volumes").query(query.clone())).await?;
             volumes
                 .list("Volumes")
                 .iter()
+                .filter(|volume| !external.contains(volume.text("Name")))
                 .for_each(|volume| println!("remove volume  {}", volume.text("Name")));
         }
     }

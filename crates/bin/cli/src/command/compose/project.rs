@@ -5,7 +5,7 @@ use crate::client::{Call, Query, frames};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
-use gantry_compose::application::{Facts, HostFile, LABEL_STACK, filter_files};
+use gantry_compose::application::{Facts, HostFile, LABEL_PROJECT, LABEL_STACK, filter_files};
 use gantry_compose::model::{FileMount, MountKind, Secret, Service, Unprinted};
 use gantry_compose::{Cause, Project, load};
 use gantry_model::node::{Node, NodeRole};
@@ -266,6 +266,16 @@ pub async fn chosen(name: &str, wanted: &[String], context: &Context) -> Result<
     }
     services.retain(|service| wanted.is_empty() || wanted.iter().any(|name| name == key(service)));
     Ok(services)
+}
+
+/// Returns the volumes that the files or the deployed services declare as external. They are never removed, even if
+/// they have the application's label because it created them.
+pub fn external_volumes<'a>(project: Option<&'a Project>, services: &'a [Value]) -> BTreeSet<&'a str> {
+    let declared =
+        project.into_iter().flat_map(|project| project.volumes.values()).filter(|volume| volume.external);
+    let mounts = services.iter().flat_map(|service| service.list("Spec.TaskTemplate.ContainerSpec.Mounts"));
+    let mounted = mounts.filter(|mount| mount.at("VolumeOptions.Labels").get(LABEL_PROJECT).is_none());
+    declared.map(|volume| volume.name.as_str()).chain(mounted.map(|mount| mount.text("Source"))).collect()
 }
 
 /// Points to the command of `gantry job` that shows what an application's jobs have done. They have no container to look at.

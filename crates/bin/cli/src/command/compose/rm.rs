@@ -108,13 +108,15 @@ pub async fn remove(
     if volumes == Volumes::Keep {
         return Ok(());
     }
+    let external = project::external_volumes(None, chosen);
     let is_meant = |volume: &str| {
         let mut keys = chosen.iter().map(project::key);
         keys.any(|key| is_nameless_volume(name, key, volume))
             || (volumes == Volumes::All && lonely.contains(volume))
     };
     for node in &nodes {
-        down::remove_volumes_of(name, is_meant, report, node).await?;
+        down::remove_volumes_of(name, |volume| is_meant(volume) && !external.contains(volume), report, node)
+            .await?;
     }
     Ok(())
 }
