@@ -69,7 +69,7 @@ fn jobs(bench: &Fixture) {
     for version in ["one", "two", "two", "three"] {
         bench.up(&format!(
             "services:
-  migrate: {{image: sample:1, command: [sh, -c, 'echo {version} >> /data/log'], volumes: ['data:/data']}}
+  migrate: {{image: sample:1, command: [sh, -c, 'echo {version} >> /data/log'], volumes: ['data:/data'], ports: ['9229']}}
   web:
     image: sample:1
     volumes: ['data:/data']

@@ -8,6 +8,7 @@ use gantry_model::id::NodeId;
 use gantry_model::node::NodeState;
 use gantry_model::service::{Service, ServiceMode, ServiceStatus};
 use gantry_model::task::{Task, TaskState};
+use gantry_resources::application::{LABEL_NEEDS, LABEL_STACK, service_key};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,22 +81,30 @@ pub fn latest_tasks<'s>(state: &'s State, service: &Service) -> Vec<&'s Task> {
     slots.into_values().collect()
 }
 
-/// Returns the tasks of a service that have succeeded and will not be restarted. A service with a published port or
-/// a route has none: it is down when its program exits, whatever the exit code.
+/// Returns the tasks of a service that have succeeded and will not be restarted.
 pub fn finished_tasks<'s>(state: &'s State, service: &Service) -> Vec<&'s Task> {
     // A restart sets the desired state and creates the successor in one batch.
     let has_succeeded =
         |task: &Task| task.status.state == TaskState::Complete && task.desired_state == TaskState::Shutdown;
     // Most services have no such task, and need no grouping by slot.
-    if !state.tasks_of_service(&service.id).any(|task| has_succeeded(task))
-        || !service.spec.mode.is_job()
-            && (!service.spec.ports().is_empty() || uses_http_ingress(&service.spec))
-    {
+    if !state.tasks_of_service(&service.id).any(|task| has_succeeded(task)) || is_server(state, service) {
         return Vec::new();
     }
     let mut tasks = latest_tasks(state, service);
     tasks.retain(|task| has_succeeded(task) && is_up_to_date(service, task) && !service.has_stopped(task));
     tasks
+}
+
+/// Whether a service is down when its program exits, whatever the exit code: it has a published port or a route, and
+/// no other service waits for its completion.
+fn is_server(state: &State, Service { spec, .. }: &Service) -> bool {
+    let awaited = format!("{}:service_completed_successfully", service_key(spec));
+    let others = spec.labels.get(LABEL_STACK).into_iter().flat_map(|name| state.services_of_stack(name));
+    let mut dependencies =
+        others.filter_map(|other| other.spec.labels.get(LABEL_NEEDS)).flat_map(|it| it.split(','));
+    !spec.mode.is_job()
+        && (!spec.ports().is_empty() || uses_http_ingress(spec))
+        && !dependencies.any(|entry| entry.starts_with(&awaited))
 }
 
 /// Returns the task that began the current streak of failures in the slot of `task`.

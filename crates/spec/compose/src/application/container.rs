@@ -165,7 +165,8 @@ fn ready_ports(subject: &ServiceContext<'_>, exposed: &[u16]) -> Vec<u16> {
     let service = subject.service;
     let shares = |other: &Service| matches!(&other.network_mode, Some(NetworkMode::Service(name)) if name == subject.key);
     // Behind a VPN, for one, the ports are those of programs that start later.
-    if subject.project.services.values().any(shares) {
+    // A migration may have inherited ports on which it never listens.
+    if subject.project.services.values().any(shares) || subject.is_awaited() {
         return Vec::new();
     }
     let published = service.ports.iter().filter(|port| port.protocol.unwrap_or_default() == Protocol::Tcp);
