@@ -170,8 +170,7 @@ impl ServiceState {
             ..Self::default()
         };
         let unreachable = tasks.iter().find(|task| has_started(task) && is_down(&task.node_id));
-        if is_changed
-            && spec.is_stopped()
+        if spec.is_stopped()
             && let Some(node) = unreachable.and_then(|task| state.node(&task.node_id))
         {
             this.verdict = Some("its container may still run, and is stopped when its node is back");

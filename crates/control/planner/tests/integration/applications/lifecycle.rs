@@ -282,7 +282,9 @@ fn a_drain_lets_a_one_off_writer_finish() {
 fn a_stop_does_not_wait_for_a_node_that_is_down() {
     let (mut cluster, _) = deployed(1, stateful("db:1"));
     cluster.world.lose(1);
-    let ended =
-        cluster.deploy(changed(stateful("db:1"), |spec| spec.mode = ServiceMode::Replicated { replicas: 0 }));
-    assert!(ended.reason().contains("node host1 is down"), "{ended:?}");
+    for _ in 0..2 {
+        let ended = cluster
+            .deploy(changed(stateful("db:1"), |spec| spec.mode = ServiceMode::Replicated { replicas: 0 }));
+        assert!(ended.reason().contains("node host1 is down"), "{ended:?}");
+    }
 }
