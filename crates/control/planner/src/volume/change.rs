@@ -42,17 +42,20 @@ fn data<'s>(state: &State, service: &'s Service, spec: &'s ServiceSpec) -> Vec<D
     named.chain(anonymous.filter(|it| has_data(state, &it.name))).collect()
 }
 
-/// Returns the data of `old` that `new` does not mount, each with what `new` mounts in its place.
+/// Returns the data of `old` that `new` does not have at the same mount point, each with what `new` mounts in its place.
 fn dropped<'s>(state: &State, old: &'s Service, new: &'s ServiceSpec) -> Vec<(Data<'s>, Option<&'s Mount>)> {
     let (kept, mounts) = (data(state, old, new), new.task_template.mounts());
-    let is_dropped = |it: &Data<'_>| {
-        !kept.iter().any(|kept| kept.name == it.name) && !mounts.iter().any(|mount| mount.source == it.name)
+    let is_dropped = |(it, mount): &(Data<'_>, Option<&Mount>)| {
+        let is_same = |other: &Data<'_>| {
+            other.name == it.name && clean_path(other.mount_point) == clean_path(it.mount_point)
+        };
+        !kept.iter().any(is_same) && mount.is_none_or(|mount| mount.source != it.name)
     };
     let with_replacement = |it: Data<'s>| {
         let mount = mounts.iter().find(|mount| clean_path(&mount.target) == clean_path(it.mount_point));
         (it, mount)
     };
-    data(state, old, &old.spec).into_iter().filter(is_dropped).map(with_replacement).collect()
+    data(state, old, &old.spec).into_iter().map(with_replacement).filter(is_dropped).collect()
 }
 
 /// Returns the reason to refuse a switch between `gantry up` and `stack deploy`. They name anonymous volumes

@@ -283,7 +283,10 @@ impl<'a> Admission<'a> {
         let existing =
             |names: &[String]| names.iter().filter_map(|name| self.existing(name)).collect::<Vec<_>>();
         let (mut first, mut last) = (existing(&request.remove_first), existing(&request.remove_last));
-        for new in request.services.values().map(|service| &service.spec) {
+        // A rollback is how a user returns to the earlier data.
+        for new in
+            request.services.values().map(|service| &service.spec).filter(|_| request.rollback_to.is_none())
+        {
             let replaced =
                 self.existing(&new.name).map_or_else(|| [&first[..], &last].concat(), |old| vec![old]);
             for old in replaced
