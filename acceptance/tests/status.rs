@@ -179,6 +179,20 @@ const ROUNDS: &[&[Fault]] = &[
             },
         },
         Fault {
+            service: "lingering",
+            prepare: |_, _| {},
+            inject: |nodes, name| {
+                create(nodes, 3, name, "--label gantry.lifecycle=once --restart-condition none", &[]);
+                running(nodes, 1, name, 1);
+                gantry(nodes, "node update --availability drain node3");
+            },
+            expected: &["DrainIncomplete"],
+            repair: |nodes, name| {
+                gantry(nodes, &format!("service rm {name}"));
+                gantry(nodes, "node update --availability active node3");
+            },
+        },
+        Fault {
             service: "exporter",
             prepare: |_, _| {},
             inject: |nodes, name| {
@@ -191,7 +205,13 @@ const ROUNDS: &[&[Fault]] = &[
             service: "sleeping",
             prepare: |nodes, name| {
                 stateful(nodes, 2, name);
-                let labels = ["http.host=sleeping.test", "scale.min=0", "scale.max=1", "scale.idle=1s"];
+                let labels = [
+                    "http.host=sleeping.test",
+                    "scale.min=0",
+                    "scale.max=1",
+                    "scale.idle=1s",
+                    "scale.calm=1s",
+                ];
                 let flags = labels.map(|label| format!("--label-add gantry.{label}")).join(" ");
                 gantry(nodes, &format!("service update -d {flags} {name}"));
                 running(nodes, 1, name, 0);

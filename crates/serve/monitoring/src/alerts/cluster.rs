@@ -6,8 +6,8 @@ use super::{Alert, ServiceCounts, Severity, certificates};
 use crate::Monitor;
 use gantry_model::duration;
 use gantry_model::job::{JobProblem, JobProblemKind, Run, RunState};
-use gantry_model::node::{Node, NodeState, Reachability};
-use gantry_model::service::{Service, ServiceMode, ServiceStatus, UpdateState};
+use gantry_model::node::{Availability, Node, NodeState, Reachability};
+use gantry_model::service::{Lifecycle, Service, ServiceMode, ServiceStatus, UpdateState};
 use gantry_model::task::{Task, TaskState};
 use gantry_model::time::Time;
 use gantry_planner::State;
@@ -17,6 +17,7 @@ use gantry_planner::status::{is_up_to_date, latest_tasks, service_status};
 use gantry_resources::application::{Application, DeploymentState, LABEL_STACK, service_key};
 use gantry_resources::certificate::Certificate;
 use jiff::Timestamp;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +35,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
     // A manager without a leader knows nothing new about the others.
     if alerts.iter().all(|alert| alert.rule != "NoLeader") {
         alerts.extend(nodes.iter().filter_map(lost));
+        alerts.extend(nodes.iter().filter_map(|node| incomplete_drain(&state, node)));
         alerts.extend(nodes.iter().flat_map(paths));
         alerts.extend(nodes.iter().filter_map(clock));
         alerts.extend(refused_certificates(&state));
@@ -178,6 +180,27 @@ fn lost(node: &Node) -> Option<Alert> {
             .advice(advice)
             .since(node.status.since),
     )
+}
+
+/// A drain lets a one-off writer finish, but a server with `restart: "no"` never does.
+fn incomplete_drain(state: &State, node: &Node) -> Option<Alert> {
+    if node.availability() != Availability::Drain {
+        return None;
+    }
+    let running = state
+        .tasks_of_node(&node.id)
+        .filter(|task| task.spec.lifecycle == Lifecycle::Once && serves(state, task));
+    let services: BTreeSet<&str> = running.map(|task| task.service_name.as_str()).collect();
+    let (node, services) = (name(node), Vec::from_iter(services).join(", "));
+    (!services.is_empty()).then(|| {
+        Alert::new("DrainIncomplete", Severity::Warning, node)
+            .summary(format!(
+                "Node {node} is drained, but these one-off services still run there: {services}."
+            ))
+            .advice(
+                "Before you shut the node down, wait for them or stop them: `gantry compose stop SERVICE`",
+            )
+    })
 }
 
 fn paths(node: &Node) -> impl Iterator<Item = Alert> {

@@ -19,6 +19,7 @@ const BUILT_IN: &[&str] = &[
     "ManagerLost",
     "NodeDown",
     "NodeRebooted",
+    "DrainIncomplete",
     "PathBroken",
     "TasksMissing",
     "TaskFails",

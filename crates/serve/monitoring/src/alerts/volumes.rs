@@ -18,7 +18,7 @@ const PENDING_SECS: u64 = 5;
 /// A move stops its services on purpose, but should not take longer than this.
 const MOVE_PENDING_SECS: u64 = 60;
 
-const UNAVAILABLE_ADVICE: &str = "Make the node available again, or use `gantry volume move` if it is up. To see the nodes of all volumes: `gantry volume ls --cluster`";
+const UNAVAILABLE_ADVICE: &str = "It starts as soon as it can reach its data. An intact volume on a node that is up can also be moved. To see the nodes of all volumes: `gantry volume ls --cluster`";
 
 pub fn evaluate(state: &State) -> Vec<Alert> {
     let waiting = state.unplaced().filter(|task| task.status.pending_cause == Some(PendingCause::Volume));

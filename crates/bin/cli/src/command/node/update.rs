@@ -68,7 +68,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     table::line(&arguments.node);
     if !bound.is_empty() {
         eprintln!(
-            "WARNING: these services have volumes on {}. They stop (jobs and one-off services finish first), and wait until it is active again:",
+            "WARNING: these services have volumes on {}. They stop (jobs and services with `restart: no` run until they exit), and wait until it is active again:",
             arguments.node
         );
         bound.iter().for_each(|service| eprintln!("  {service}"));
