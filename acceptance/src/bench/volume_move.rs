@@ -43,8 +43,13 @@ pub fn run(mebibytes: usize) -> Result<(), String> {
     running(&nodes, 1, "db", 1);
     let (_, old) = nodes.container_of("db");
 
-    let (copied, synced) = rsync(&nodes, &source, &copy)?;
-    std::fs::remove_dir_all(&copy).map_err(|e| format!("remove rsync's copy: {e}"))?;
+    let baseline = || {
+        let times = rsync(&nodes, &source, &copy)?;
+        let emptied = std::fs::remove_dir_all(&copy).and_then(|()| std::fs::create_dir(&copy));
+        emptied.map(|()| times).map_err(|e| format!("remove rsync's copy: {e}"))
+    };
+    // In a virtual machine, the first copy also pays for memory and disk blocks that the host has not provided yet.
+    let (copied, synced) = baseline()?.min(baseline()?);
     rustix::fs::sync();
     let begun = Instant::now();
     nodes.cli(1).ok(&format!("volume move data {}", nodes.hostname(TARGET)));
