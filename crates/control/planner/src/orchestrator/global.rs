@@ -1,15 +1,18 @@
 //! Global services: one task on each suitable node.
 
+use super::restart::runs_at_most_once;
 use super::slot::{Occupancy, Slot, SlotKey, Start, by_node, fill, reconcile, slots_of};
 use super::update;
 use crate::constraint::Constraints;
 use crate::draft::Draft;
 use crate::eligibility::{Eligibility, eligibility, is_lost};
-use crate::index::wanted;
+use crate::index::{is_live, wanted};
 use gantry_model::id::NodeId;
+use gantry_model::node::{Availability, Node};
 use gantry_model::service::Service;
 use gantry_model::task::TaskState;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// All nodes, and how a global service treats each of them.
 pub fn eligibilities(
@@ -29,7 +32,17 @@ pub fn eligibilities(
 pub fn global(draft: &mut Draft<'_>, service: &Service, constraints: &Constraints) {
     let before = draft.edits();
     let slots = slots_of(draft, &service.id, by_node);
-    let places = eligibilities(draft, service, constraints);
+    let mut places = eligibilities(draft, service, constraints);
+    // A drain lets a one-off writer finish. Otherwise it would run again when the node is active.
+    for task in
+        slots.values().filter_map(Slot::current).filter(|task| is_live(task) && runs_at_most_once(task))
+    {
+        let is_only_drained =
+            |node: &Arc<Node>| node.availability() == Availability::Drain && constraints.met_by(node);
+        if draft.state.node(&task.node_id).is_some_and(is_only_drained) {
+            places.insert(task.node_id.clone(), Eligibility::Kept);
+        }
+    }
     stop_elsewhere(draft, &slots, &places);
     for (node, place) in &places {
         if *place != Eligibility::Open {

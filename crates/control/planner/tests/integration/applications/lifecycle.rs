@@ -267,14 +267,17 @@ fn the_restart_delay_doubles_in_a_crash_loop_and_is_reset_by_a_long_run() {
 
 #[test]
 fn a_drain_lets_a_one_off_writer_finish() {
-    let services = changed(stateful("db:1"), |spec| {
-        spec.labels.insert(LIFECYCLE_LABEL.into(), "once".into());
-    });
-    let (mut cluster, app) = deployed(1, services);
-    for availability in [Availability::Drain, Availability::Active] {
-        cluster.world.change_node(1, |node| node.spec.availability = availability);
-        cluster.world.steps(60);
-        assert_eq!(states(&cluster.world, &app), [TaskState::Running]);
+    for mode in [ServiceMode::Replicated { replicas: 1 }, ServiceMode::Global] {
+        let services = changed(stateful("db:1"), |spec| {
+            spec.mode = mode;
+            spec.labels.insert(LIFECYCLE_LABEL.into(), "once".into());
+        });
+        let (mut cluster, app) = deployed(1, services);
+        for availability in [Availability::Drain, Availability::Active] {
+            cluster.world.change_node(1, |node| node.spec.availability = availability);
+            cluster.world.steps(60);
+            assert_eq!(states(&cluster.world, &app), [TaskState::Running]);
+        }
     }
 }
 
