@@ -32,6 +32,7 @@ const GUARDS: &[Guard] = &[
     guard("control/planner/src/volume/pin.rs", "nodes_of_path", "BTreeSet::new()"),
     guard("spec/resources/src/volume.rs", "host_path_records", "Vec::new()"),
     guard("control/planner/src/usage.rs", "keep_records", "Vec::new()"),
+    guard("control/planner/src/volume.rs", "with_present_ids", "None"),
     // A move leaves exactly one authoritative copy.
     guard("base/model/src/volume_move.rs", "holds_tasks", "false"),
     guard("control/planner/src/volume_move.rs", "users", "Vec::new()"),

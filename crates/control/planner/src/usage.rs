@@ -6,10 +6,10 @@
 
 use crate::acme::StoredCertificate;
 use crate::change::Change;
-use crate::object::{ClusterNetwork, ObjectRef};
+use crate::object::{ClusterNetwork, Object, ObjectRef};
 use crate::resource::Typed;
 use crate::state::State;
-use crate::volume::{RecordIndex, data_id, pin};
+use crate::volume::{RecordIndex, data_id, pin, with_present_ids};
 use gantry_model::http_ingress::is_scaled;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Node;
@@ -420,5 +420,7 @@ pub fn keep_records(restored: &State, present: &State) -> Vec<Change> {
             && volume_record(restored, &record.metadata.name).is_empty()
     });
     let removals = removed.map(|record| Change::delete(ObjectRef::Resource(record.raw.key())));
-    crate::upgrade::encode(restored, changes.chain(removals).collect())
+    let tasks = restored.tasks().iter().filter_map(|task| with_present_ids(restored, present, task));
+    let tasks = tasks.map(|task| Change::force(Object::Task(Box::new(task))));
+    crate::upgrade::encode(restored, changes.chain(removals).chain(tasks).collect())
 }

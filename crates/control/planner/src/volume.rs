@@ -510,6 +510,23 @@ pub(crate) fn claim(draft: &mut Draft<'_>, handle: Handle, node: &Node) {
     draft.put_task(task);
 }
 
+/// Returns a task of a restored state with the present ids of its volumes, if it lacks any. A task that was assigned
+/// before its volume existed would accept an empty one.
+pub(crate) fn with_present_ids(restored: &State, present: &State, task: &Task) -> Option<Task> {
+    if !holds_resources(task) {
+        return None;
+    }
+    let mut volumes = task.volumes.clone();
+    for Need { name, record: key } in needs(restored, task) {
+        let is_known = volumes.iter().any(|own| own.name == name && !own.id.is_empty());
+        if let Some(bound) = record(present, &key).filter(|bound| !is_known && !bound.id.is_empty()) {
+            volumes.retain(|own| own.name != name);
+            volumes.push(TaskVolume { name, id: bound.id.clone(), ..TaskVolume::default() });
+        }
+    }
+    (volumes != task.volumes).then(|| Task { volumes, ..task.clone() })
+}
+
 fn put(draft: &mut Draft<'_>, name: &str, volume: &Volume) {
     if record(&draft.state, name) == Some(volume) {
         return;

@@ -361,3 +361,15 @@ fn switching_between_a_shared_volume_and_one_per_replica_warns_without_any_task(
     assert_eq!(warnings(&world, &spread), "");
     assert!(warnings(&world, &shared).contains("no longer use their own volumes"));
 }
+
+#[test]
+fn a_restored_task_expects_the_volume_that_was_created_after_the_backup() {
+    let mut world = World::new(1);
+    let db = world.create(with_volumes("db", 1, &["data"]));
+    world.settle();
+    let backup = world.state.clone();
+    bind(&mut world, "data", &Volume { node_id: node(1), id: "1".into(), provisional: false });
+    let present = std::mem::replace(&mut world.state, backup);
+    world.apply(&usage::keep_records(&world.state, &present));
+    assert_eq!(world.state.tasks_of_service(&db).next().expect("a task").volumes[0].id, "1");
+}
