@@ -352,6 +352,9 @@ impl Model {
     fn move_volume(&mut self, number: usize) {
         let records: Vec<String> =
             self.world.state.resources().all::<Volume>().map(|it| it.metadata.name.clone()).collect();
+        if records.is_empty() {
+            return;
+        }
         let position = self.pick(records.len());
         let mut wanted =
             RawResource::new(VolumeMove::KIND, &records[position], &VolumeMove { node_id: node(number) });
