@@ -3,7 +3,7 @@
 // POST /control says who is at the browser, and what goes wrong: {account, algorithm, twist, fault}.
 // A twist changes claims of the ID token, which is then signed again. A new algorithm brings new keys.
 
-import { generateKeyPairSync, randomUUID, sign } from "node:crypto";
+import { createPrivateKey, generateKeyPairSync, randomUUID, sign } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:https";
 import { json } from "node:stream/consumers";
@@ -11,7 +11,10 @@ import { json } from "node:stream/consumers";
 const [tree, keys] = process.argv.slice(2);
 const { default: Provider } = await import(`${tree}/node_modules/oidc-provider/lib/index.js`);
 const KEYS = { ES256: ["ec", { namedCurve: "P-256" }], ES384: ["ec", { namedCurve: "P-384" }], EdDSA: ["ed25519"] };
-const newKey = (algorithm) => generateKeyPairSync(...(KEYS[algorithm] ?? ["rsa", { modulusLength: 2048 }])).privateKey;
+const newKey = (algorithm) => {
+  const [type, options] = KEYS[algorithm] ?? ["rsa", { modulusLength: 2048 }];
+  return createPrivateKey(generateKeyPairSync(type, { ...options, privateKeyEncoding: { type: "pkcs8", format: "pem" } }).privateKey);
+};
 const encode = (value) => Buffer.from(JSON.stringify(value)).toString("base64url");
 const decode = (text) => JSON.parse(Buffer.from(text, "base64url"));
 

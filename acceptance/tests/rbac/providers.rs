@@ -42,7 +42,7 @@ impl<'s> Provider<'s> {
         node.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/rbac/provider.mjs"))
             .arg(tree)
             .arg(&site.1);
-        node.stdout(Stdio::null()).stderr(Stdio::null());
+        node.stdout(Stdio::null());
         let web = WebClient::new(site, 1, from).with(&["--insecure"]);
         let provider = Self { site, web, process: site.spawn_on(1, node) };
         site.admin();
