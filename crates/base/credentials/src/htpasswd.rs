@@ -14,8 +14,8 @@ use std::sync::Arc;
 use subtle::ConstantTimeEq;
 use tokio::sync::Semaphore;
 
-/// How many passwords one [`Users`] hashes at a time. bcrypt is slow by design, and a client that guesses
-/// passwords must not occupy every CPU.
+/// Maximum number of passwords that one [`Users`] hashes concurrently. bcrypt is slow by design, and a
+/// brute-force attack must not occupy every CPU.
 const HASH_CONCURRENCY: usize = 2;
 
 /// The longest password that is hashed, in bytes. APR1 reads the password almost 2,000 times, and `htpasswd`
@@ -26,10 +26,10 @@ const MAX_PASSWORD_LEN: usize = 1024;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
     /// There is no colon, or no name before it.
-    #[error("a user is not of the form name:hash (see htpasswd -nB NAME)")]
+    #[error("invalid user entry: expected name:hash (see htpasswd -nB NAME)")]
     Syntax,
     /// The hash of this user is not in a supported format.
-    #[error("the password of {0:?} is not hashed as htpasswd does it")]
+    #[error("the password of {0:?} is not hashed in a supported htpasswd format")]
     Hash(String),
 }
 
@@ -40,7 +40,8 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Returns whether the hash is bcrypt. The other formats are fast to compute, so they don't slow down guessing.
+    /// Returns whether the hash is bcrypt. The other formats are fast to compute, so they don't slow down
+    /// guessing.
     pub fn is_bcrypt(&self) -> bool {
         matches!(self.hash, Hash::Bcrypt(_))
     }
@@ -57,7 +58,7 @@ impl FromStr for Entry {
     }
 }
 
-/// An immutable set of users. Collect it from [entries](Entry); of two with the same name, the later one counts.
+/// An immutable set of users, collected from [entries](Entry). If a name occurs twice, the last entry wins.
 pub struct Users {
     hashes: BTreeMap<String, Hash>,
     /// For each user, a salted digest of the last correct password. HTTP clients send the password with every
@@ -116,7 +117,8 @@ impl Users {
             return true;
         }
         let Ok(permit) = Arc::clone(&self.permits).acquire_owned().await else { return false };
-        // Clients send their first requests in parallel, so another one may have verified the password by now.
+        // Clients send their first requests in parallel, so another one may have verified the password by
+        // now.
         if is_cached() {
             return true;
         }
@@ -165,7 +167,7 @@ impl Hash {
         }
     }
 
-    /// A fast digest of a password, with the stored hash as the salt.
+    /// Returns a fast digest of `password`, salted with the stored hash.
     fn salted_digest(&self, password: &str) -> ring::digest::Digest {
         let mut context = Context::new(&SHA256);
         context.update(match self {
@@ -177,7 +179,7 @@ impl Hash {
     }
 }
 
-/// The MD5 hash of Apache's tools (`apr_md5_encode`).
+/// Computes Apache's APR1-MD5 password hash (`apr_md5_encode`).
 fn apr1(password: &[u8], salt: &[u8]) -> String {
     let md5 = |parts: &[&[u8]]| -> [u8; 16] {
         let mut digest = Md5::new();

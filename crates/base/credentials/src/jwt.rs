@@ -1,4 +1,5 @@
-//! Verification of JSON Web Tokens (RFC 7519) that are signed with a public key algorithm (RFC 7518, RFC 8037).
+//! Verification of JSON Web Tokens (RFC 7519) that are signed with a public key algorithm (RFC 7518, RFC
+//! 8037).
 //!
 //! The key decides which algorithms are allowed. `none` and the HMAC algorithms never are.
 
@@ -9,10 +10,10 @@ use serde_json::{Map, Value};
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-/// How far the clocks of the issuer and this machine may differ, in seconds.
+/// Allowed clock skew between the issuer and this host, in seconds.
 pub const LEEWAY_SECS: f64 = 60.0;
 
-/// How many keys of a JWK set are tried for one token. The set comes from a remote server.
+/// Maximum number of JWK set keys to try per token. Bounded because the set comes from a remote server.
 const MAX_JWKS_ATTEMPTS: usize = 32;
 
 /// The payload of a token.
@@ -22,19 +23,19 @@ pub type Claims = Map<String, Value>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum JwtError {
     /// The token is malformed, or no key verifies its signature.
-    #[error("is not signed with one of its keys")]
+    #[error("is not signed with any of the issuer's keys")]
     Signature,
-    /// `iss` differs.
-    #[error("has another issuer")]
+    /// `iss` does not match the expected issuer.
+    #[error("has an unexpected issuer")]
     Issuer,
     /// `aud` does not include the audience.
-    #[error("is for another client")]
+    #[error("was issued for a different audience")]
     Audience,
     /// `exp` is missing or in the past.
-    #[error("has expired: compare the clocks")]
+    #[error("has expired; check for clock skew")]
     Expired,
     /// `nbf` is in the future, or not a number.
-    #[error("is not good yet: compare the clocks")]
+    #[error("is not valid yet; check for clock skew")]
     NotYetValid,
 }
 
@@ -62,8 +63,8 @@ impl KeySet {
         Self { keys, max_attempts: usize::MAX }
     }
 
-    /// Reads the `keys` array of a JWK set (RFC 7517). Ignores keys that are malformed, of an unsupported type,
-    /// or not meant for signatures.
+    /// Reads the `keys` array of a JWK set (RFC 7517). Ignores keys that are malformed, of an unsupported
+    /// type, or not meant for signatures.
     pub fn from_jwks(keys: &[Value]) -> Self {
         Self { keys: keys.iter().filter_map(PublicKey::from_jwk).collect(), max_attempts: MAX_JWKS_ATTEMPTS }
     }
@@ -171,7 +172,8 @@ enum Material {
 }
 
 impl Material {
-    /// DER and some providers prefix a zero byte as the sign, which ring rejects.
+    /// Creates an RSA key, stripping the leading zero (sign) byte that DER and some providers add and that
+    /// ring rejects.
     fn rsa(modulus: &[u8], exponent: &[u8]) -> Self {
         let unsigned = |number: &[u8]| number.iter().copied().skip_while(|byte| *byte == 0).collect();
         Self::Rsa { n: unsigned(modulus), e: unsigned(exponent) }
