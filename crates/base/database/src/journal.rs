@@ -1,21 +1,20 @@
-//! [`Journal`]: changes that a database does not have yet.
+//! An append-only journal of changes that are not yet committed to the database.
 //!
-//! To wait until files are on the disk often takes longer than to make them. A line in this file does not reach the disk
-//! either, but the kernel has it, so it survives the death of the process. After a crash of the machine nobody knows which
-//! of the files that the lines speak of are whole. Therefore only a process that runs since the same start of the machine
-//! reads the lines again.
+//! Syncing files often takes longer than creating them. Journal lines are not synced either, but they are in
+//! the page cache and so survive a process crash. After a host crash, the files that they refer to may be
+//! incomplete, so lines are replayed only within the same boot.
 
 use parking_lot::Mutex;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// The kernel draws it at each start of the machine (random(4)).
+/// A random ID that the kernel generates on each boot (random(4)).
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
-/// What the first line begins with. The number is that of the format.
+/// Prefix of the header line. The number is the format version.
 const HEADER_PREFIX: &str = "journal 1 ";
 
-/// A file of lines; see the module's text.
+/// A line-based journal that survives a process crash but is discarded after a reboot.
 #[derive(Debug)]
 pub struct Journal {
     path: PathBuf,
@@ -24,13 +23,18 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Opens or creates the file, and gives the lines that a process left which died. They stay until [`Journal::restart`].
+    /// Opens or creates the journal and returns the lines left by a previous process during this boot. They
+    /// remain in the file until [`Journal::restart`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the boot ID cannot be read, or the file cannot be opened, read or truncated.
     pub fn open(path: &Path) -> io::Result<(Journal, Vec<String>)> {
         let head = format!("{HEADER_PREFIX}{}\n", fs::read_to_string(BOOT_ID_PATH)?.trim());
         let file = reopen(path)?;
-        // After a crash of the machine it may hold anything.
+        // The file may contain garbage after a host crash.
         let left = String::from_utf8(fs::read(path)?).unwrap_or_default();
-        // The last line is not whole if the process died while it wrote.
+        // The last line is incomplete if the process died while writing it.
         let whole = &left[..left.rfind('\n').map_or(0, |end| end + 1)];
         let lines: Vec<String> =
             whole.strip_prefix(&head).unwrap_or_default().lines().map(str::to_owned).collect();
@@ -38,7 +42,11 @@ impl Journal {
         Ok((Journal { path: path.to_owned(), head, file: Mutex::new(file) }, lines))
     }
 
-    /// Adds a line, which must not contain a line break. After an error there is none.
+    /// Appends `line`, which must not contain a newline.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be written, for example on a full disk. A partially written line is removed.
     pub fn append(&self, line: &str) -> io::Result<()> {
         let mut file = self.file.lock();
         let length = file.metadata()?.len();
@@ -50,8 +58,12 @@ impl Journal {
         written
     }
 
-    /// Forgets all lines but these, because the database has the others. After an error all are still there. To forget all needs
-    /// no room on the disk.
+    /// Replaces the journal's contents with `lines`, once all other lines have been committed to the
+    /// database. Passing no lines needs no free disk space.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be truncated or replaced. No uncommitted line is lost.
     pub fn restart(&self, lines: &[String]) -> io::Result<()> {
         let mut file = self.file.lock();
         if lines.is_empty() {
@@ -85,7 +97,7 @@ mod tests {
         assert!(left.is_empty());
         journal.append("one").unwrap();
         journal.append("two").unwrap();
-        // The process dies in the middle of a line.
+        // Simulate a crash in the middle of a line.
         fs::OpenOptions::new().append(true).open(&path).unwrap().write_all(b"thr").unwrap();
         for _ in 0..2 {
             assert_eq!(Journal::open(&path).unwrap().1, ["one", "two"]);

@@ -1,14 +1,37 @@
-//! [`Database`]: a redb file that survives a full disk. It does not know what is stored in it. Beside it, a [`Journal`] can
-//! hold what need not wait for the disk.
+//! A redb wrapper that recovers from a full disk.
 //!
-//! After its first failed write, redb refuses everything until the file is opened again. So if a disk was
-//! full for a second, the daemon could no longer record anything, not even removals that free space. Two
-//! measures prevent that:
+//! [`Database`] is independent of the schema stored in it. A [`Journal`] next to it can record changes that
+//! do not need to wait for `fsync`.
 //!
-//! - The file's blocks are allocated before they are needed, including those for its next growth. So
-//!   removals, which only rewrite existing pages, need no free space on the disk.
-//! - After a failed write, the file is opened again at once. The failed change is lost, and the caller gets
-//!   the error. Everything that was there before still is.
+//! After a failed write, redb rejects all operations until the file is reopened. A briefly full disk would
+//! therefore prevent the daemon from recording anything, even removals that free space. Two measures avoid
+//! this:
+//!
+//! - Blocks are preallocated for the file and for its next growth step. Removals only rewrite existing pages,
+//!   so they need no free disk space.
+//! - The file is reopened immediately after a failed write. The failed change is lost and the caller receives
+//!   the error; committed data is unaffected.
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_database::Database;
+//!
+//! const PORTS: redb::TableDefinition<&str, u16> = redb::TableDefinition::new("ports");
+//!
+//! let dir = tempfile::tempdir()?;
+//! let database = Database::open(&dir.path().join("state.db"), 1 << 20)?;
+//! database.write(|transaction| {
+//!     transaction.open_table(PORTS)?.insert("web", 80)?;
+//!     Ok::<_, redb::Error>(())
+//! })?;
+//! let port = database.read(|transaction| {
+//!     let port = transaction.open_table(PORTS)?.get("web")?.map(|port| port.value());
+//!     Ok::<_, redb::Error>(port)
+//! })?;
+//! assert_eq!(port, Some(80));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 mod journal;
 
@@ -20,17 +43,17 @@ use rustix::fs::{FallocateFlags, fallocate};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-/// Any failure of redb.
+/// A result whose error defaults to [`redb::Error`].
 pub type Result<T, E = redb::Error> = std::result::Result<T, E>;
 
-/// Most bytes that are allocated beyond the file's end.
+/// Maximum number of bytes to preallocate past the end of the file.
 const MAX_PREALLOCATION: u64 = 16 * 1024 * 1024;
 
 type Opener = Box<dyn Fn() -> Result<redb::Database> + Send + Sync>;
 
-/// An open file. There is one transaction at a time.
+/// An open database file. Transactions run one at a time.
 pub struct Database {
-    /// The file whose blocks are allocated ahead.
+    /// Path of the database file, used for preallocation.
     path: PathBuf,
     open: Opener,
     state: Mutex<State>,
@@ -38,7 +61,7 @@ pub struct Database {
 
 #[derive(Default)]
 struct State {
-    /// `None` if the file could not be opened again after a failure.
+    /// `None` if the file could not be reopened after a failure.
     database: Option<redb::Database>,
     /// Length of the file when its blocks were last allocated.
     allocated: u64,
@@ -51,10 +74,14 @@ impl std::fmt::Debug for Database {
 }
 
 impl Database {
-    /// Opens the file, or creates it. `cache` is in bytes.
+    /// Opens the database at `path`, creating it if necessary. `cache` is the page cache size in bytes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be created or read, is corrupt, or is already open.
     pub fn open(path: &Path, cache: usize) -> Result<Self> {
         if !path.exists() {
-            // redb refuses a file whose creation was interrupted, so a new one gets its name when it is whole.
+            // redb rejects a partially created file, so create it under a temporary name and rename it.
             let half = path.with_extension("half");
             match std::fs::remove_file(&half) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
@@ -74,7 +101,12 @@ impl Database {
         Ok(database)
     }
 
-    /// Reads the last committed state.
+    /// Runs `read` on a snapshot of the last committed state.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error from `read`, or fails if the file cannot be reopened or the transaction cannot
+    /// start.
     pub fn read<T, E: From<redb::Error>>(
         &self,
         read: impl FnOnce(&ReadTransaction) -> Result<T, E>,
@@ -84,7 +116,12 @@ impl Database {
         read(&transaction)
     }
 
-    /// Applies a change durably, completely or not at all. If `change` returns an error, nothing is changed.
+    /// Runs `change` in a write transaction and commits it atomically and durably.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error from `change`, in which case nothing is changed. Also fails if the file cannot be
+    /// reopened or the commit fails, for example on a full disk.
     pub fn write<T, E: From<redb::Error>>(
         &self,
         change: impl FnOnce(&WriteTransaction) -> Result<T, E>,
@@ -99,7 +136,7 @@ impl Database {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // A panic drops its transaction, which then has no effect.
+        // A panic aborts the open transaction, so the state stays consistent.
         self.state.lock()
     }
 
@@ -111,21 +148,19 @@ impl Database {
         Ok(state.database.insert(database))
     }
 
-    /// Opens the file again. This is cheap, so it happens after every failure, whether or not redb could have
-    /// recovered.
+    /// Reopens the file. This is cheap, so it runs after every failure, even if redb could have recovered.
     fn open_again(&self, state: &mut State) {
-        // This releases the lock on the file.
+        // Release the file lock before reopening.
         drop(state.database.take());
         match (self.open)() {
             Ok(database) => state.database = Some(database),
             Err(error) => {
-                tracing::warn!(file = %self.path.display(), %error, "a database is not open; the next request tries again");
+                tracing::warn!(file = %self.path.display(), %error, "failed to reopen the database; retrying on the next request");
             }
         }
     }
 
-    /// Allocates the blocks of the present file and of its next growth, because redb grows the file without
-    /// allocating blocks.
+    /// Preallocates blocks for the file and its next growth step, because redb extends the file sparsely.
     fn allocate(&self, state: &mut State) {
         let done = || -> std::io::Result<u64> {
             let length = std::fs::metadata(&self.path)?.len();
@@ -137,9 +172,9 @@ impl Database {
         };
         match done() {
             Ok(length) => state.allocated = length,
-            // Not every file system supports this. On a full one, the next write tries again.
+            // Not every filesystem supports `fallocate`. If the disk is full, the next write retries.
             Err(error) => {
-                tracing::debug!(file = %self.path.display(), %error, "allocate a database's blocks")
+                tracing::debug!(file = %self.path.display(), %error, "failed to preallocate database blocks")
             }
         }
     }

@@ -1,4 +1,4 @@
-//! What was acknowledged is there after the process was killed.
+//! Tests that acknowledged writes survive when the process is killed.
 
 use gantry_database::Database;
 use redb::TableDefinition;
@@ -18,7 +18,7 @@ fn last(database: &Database) -> u64 {
     read.unwrap_or(0)
 }
 
-/// Not a test of its own: the process that is killed.
+/// Entry point of the child process that gets killed; not a real test.
 #[test]
 fn count() {
     let Some(path) = std::env::var_os(FILE) else { return };
@@ -28,7 +28,7 @@ fn count() {
         let written = database.write(|transaction| {
             let mut table = transaction.open_table(NUMBERS)?;
             table.insert("last", number)?;
-            // Records come and go, and so do pages.
+            // Insert and remove records so that pages are allocated and freed.
             table.insert(format!("{}", number % 50).as_str(), number)?;
             table.remove(format!("{}", (number + 25) % 50).as_str())?;
             Ok::<_, redb::Error>(())
@@ -38,7 +38,7 @@ fn count() {
     }
 }
 
-/// Lets the process count, and gives the last number that it has told.
+/// Runs the child process for `life` and returns the last number that it acknowledged.
 fn run_for(life: Duration, path: &Path) -> Option<u64> {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "count", "--nocapture"]).env(FILE, path);
@@ -56,7 +56,7 @@ fn what_was_acknowledged_outlives_a_kill() {
     let path = dir.path().join("numbers.redb");
     let mut told = 0;
     for round in 0..150 {
-        // In some rounds it dies while it recovers from the last death.
+        // Short lifetimes kill the child while it is recovering from the previous crash.
         let life = Duration::from_millis(if round % 3 == 0 { 10 + round * 7 % 60 } else { round % 12 });
         told = run_for(life, &path).unwrap_or(told);
         if round % 3 == 2 {
