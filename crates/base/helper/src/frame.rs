@@ -1,4 +1,5 @@
-//! Messages on the socket: a length (four bytes, big-endian) and JSON. Descriptors are sent with the length.
+//! Message framing: a four-byte big-endian length followed by JSON. File descriptors are attached to the
+//! length.
 
 use rustix::fd::{BorrowedFd, OwnedFd};
 use rustix::net::{
@@ -10,33 +11,27 @@ use std::io::{self, IoSlice, IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;
 use std::os::unix::net::UnixStream;
 
-/// A message that is longer than this is an error.
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
-/// Requests that every helper understands. No request of a service has the same JSON.
+/// Control requests that every helper handles. A service's own requests must not serialize to the same JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Control {
-    /// Asks who answers.
+    /// Requests the helper's version and PID.
     Hello,
-    /// Ends the process.
+    /// Requests that the helper exit.
     End,
 }
 
-/// The answer to [`Control`].
+/// The response to a [`Control`] request.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum ControlReply {
-    /// To [`Control::Hello`].
-    Hello {
-        /// Version.
-        version: String,
-        /// Process id.
-        pid: u32,
-    },
-    /// To [`Control::End`].
+    /// The response to [`Control::Hello`].
+    Hello { version: String, pid: u32 },
+    /// The response to [`Control::End`].
     Done,
 }
 
-/// Sends a message.
+/// Sends `message` as one frame with `fds` attached.
 pub(crate) fn send<T: Serialize>(
     mut stream: &UnixStream,
     message: &T,
@@ -47,14 +42,14 @@ pub(crate) fn send<T: Serialize>(
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !fds.is_empty() && !control.push(SendAncillaryMessage::ScmRights(fds)) {
-        return Err(io::Error::other("too many descriptors"));
+        return Err(io::Error::other("too many file descriptors"));
     }
     let sent = rustix::net::sendmsg(stream, &[IoSlice::new(&length)], &mut control, SendFlags::NOSIGNAL)?;
     stream.write_all(&length[sent..])?;
     stream.write_all(&body)
 }
 
-/// Receives the text of a message; `None` at the end of the connection.
+/// Receives a frame's JSON body and file descriptors. Returns `None` if the peer closed the connection.
 pub(crate) fn receive(mut stream: &UnixStream) -> io::Result<Option<(Vec<u8>, Vec<OwnedFd>)>> {
     let mut length = [0; 4];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];

@@ -1,8 +1,23 @@
-//! Helper processes: small processes of a node that go on working while its daemon does not run.
+//! Helper processes: small per-node processes that keep running while the daemon is down.
 //!
-//! The daemon starts such a process through a [`Supervisor`], which also finds it again after a restart, replaces
-//! one of another version and starts a new one when it does not answer. The process itself calls [`prepare`],
-//! and [`serve`] with its [`Service`]. Both talk over a unix socket in the helper's folder.
+//! The daemon manages a helper through a [`Supervisor`], which starts it, reconnects to it after a daemon
+//! restart and replaces it if its version differs. [`watch`] restarts a helper that stops responding. The
+//! helper itself calls [`prepare`], then [`serve`] with its [`Service`]. The two sides exchange
+//! length-prefixed JSON over a Unix socket in the helper's directory.
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_helper::{Identity, Supervisor};
+//!
+//! let identity = Identity { name: "router", version: "1" };
+//! assert_eq!(identity.socket(), "router.sock");
+//!
+//! // Nothing is spawned until `start` is called.
+//! let command = vec!["gantry".into(), "router".into()];
+//! let supervisor = Supervisor::new(identity, command, "/run/gantry/router");
+//! assert!(!supervisor.is_alive());
+//! ```
 
 mod frame;
 mod service;
@@ -11,34 +26,35 @@ mod supervisor;
 pub use service::{Server, Service, prepare, serve};
 pub use supervisor::{Supervisor, watch};
 
-/// A helper, as both sides know it.
+/// A helper's name and version, shared by the daemon and the helper.
 #[derive(Debug, Clone, Copy)]
 pub struct Identity {
-    /// Its name, also that of its files.
+    /// The helper's name, also used to name its socket and log file.
     pub name: &'static str,
-    /// The version of protocol and behaviour. The supervisor replaces a process of another version.
+    /// Version of the helper's protocol and behavior. The supervisor replaces a process whose version
+    /// differs.
     pub version: &'static str,
 }
 
 impl Identity {
-    /// Name of the socket in the helper's folder.
+    /// Returns the file name of the socket in the helper's directory.
     pub fn socket(self) -> String {
         format!("{}.sock", self.name)
     }
 
-    /// Name of the log in the helper's folder.
+    /// Returns the file name of the log in the helper's directory.
     pub fn log(self) -> String {
         format!("{}.log", self.name)
     }
 }
 
-/// Why a helper could not be started or asked.
+/// An error starting or connecting to a helper.
 #[derive(Debug, thiserror::Error)]
 #[error("{operation}")]
 pub struct Error {
-    /// The failed step.
+    /// The operation that failed, such as `listen`.
     pub operation: &'static str,
-    /// Cause.
+    /// The underlying I/O error.
     #[source]
     pub source: std::io::Error,
 }

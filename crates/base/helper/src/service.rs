@@ -1,4 +1,4 @@
-//! The helper's side.
+//! The server side of the control socket, which runs in the helper process.
 
 use crate::frame::{self, Control, ControlReply};
 use crate::{Error, Identity, failed};
@@ -16,38 +16,40 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-/// How long a helper waits without work and without a daemon.
+/// How long a helper stays alive while it is idle and no daemon is connected.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
-/// How often it looks whether it is still needed.
+/// Interval at which the helper checks whether it should exit.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a helper does for its daemon.
+/// The request handler that a helper process implements.
 pub trait Service: Send + Sync + 'static {
-    /// A request of the daemon. Its JSON must not be `"Hello"` or `"End"`.
+    /// A request from the daemon. Must not serialize to `"Hello"` or `"End"`, which are reserved.
     type Request: DeserializeOwned;
-    /// The reply.
+    /// The response sent back to the daemon.
     type Reply: Serialize;
 
-    /// Carries out a request, which may have descriptors.
+    /// Handles a request and any file descriptors sent with it.
     fn answer(&self, request: Self::Request, fds: Vec<OwnedFd>) -> Self::Reply;
 
-    /// Whether it has nothing to do.
+    /// Returns whether the service has no work, which allows the helper to exit.
     fn is_idle(&self) -> bool;
 }
 
-/// A helper that listens.
+/// A handle to a helper's running control server.
 #[derive(Debug)]
 pub struct Server<S> {
     service: Arc<S>,
     path: PathBuf,
-    /// Device and inode of the socket's file.
+    /// Device and inode numbers of the socket file.
     file: Option<(u64, u64)>,
     connections: Arc<AtomicUsize>,
     ended: Receiver<()>,
 }
 
-/// Prepares the process of a helper. `args` are the arguments after the command's name, as the [`Supervisor`] gives them.
-/// Returns its folder; `None`: the arguments are others.
+/// Parses a helper's arguments and raises its open file limit.
+///
+/// `args` are the arguments that the [`Supervisor`] appends to the command. Returns the helper's directory,
+/// or `None` if they are not `--dir DIR`.
 ///
 /// [`Supervisor`]: crate::Supervisor
 pub fn prepare(mut args: impl Iterator<Item = OsString>) -> Option<PathBuf> {
@@ -56,13 +58,19 @@ pub fn prepare(mut args: impl Iterator<Item = OsString>) -> Option<PathBuf> {
         _ => return None,
     };
     let limit = getrlimit(Resource::Nofile);
-    // With the lower limit it serves fewer at once.
+    // Best effort: a lower limit only reduces the number of concurrent connections.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
     Some(dir)
 }
 
-/// Listens in a folder, from threads of its own. The process gets its own session, so that signals to the daemon's
-/// terminal or process group do not end it.
+/// Serves `service` on a socket in `dir`, using background threads.
+///
+/// Also starts a new session, so that signals sent to the daemon's terminal or process group do not reach the
+/// helper.
+///
+/// # Errors
+///
+/// Fails if a stale socket cannot be removed, or the new one cannot be bound or restricted to its owner.
 pub fn serve<S: Service>(identity: Identity, dir: &Path, service: Arc<S>) -> Result<Server<S>, Error> {
     // This fails if the process already leads a session.
     let _ = rustix::process::setsid();
@@ -83,7 +91,7 @@ pub fn serve<S: Service>(identity: Identity, dir: &Path, service: Arc<S>) -> Res
             connections.fetch_add(1, Ordering::SeqCst);
             std::thread::spawn(move || {
                 if let Err(error) = serve_connection(&stream, identity, &*service, &end) {
-                    tracing::warn!(%error, "a control connection broke");
+                    tracing::warn!(%error, "control connection failed");
                 }
                 connections.fetch_sub(1, Ordering::SeqCst);
             });
@@ -93,8 +101,10 @@ pub fn serve<S: Service>(identity: Identity, dir: &Path, service: Arc<S>) -> Res
 }
 
 impl<S: Service> Server<S> {
-    /// Blocks until the helper is told to end, until its socket's path is gone or belongs to another, or until it
-    /// has had neither work nor a daemon for a while. Then the path is removed.
+    /// Blocks until the helper should exit, then removes the socket file if it still owns it.
+    ///
+    /// Returns when the daemon requests an exit, when the socket file is removed or replaced, or after 20
+    /// seconds with no work and no daemon connected.
     pub fn until_unneeded(self) {
         let mut idle_since = Instant::now();
         while self.ended.recv_timeout(IDLE_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
@@ -107,7 +117,7 @@ impl<S: Service> Server<S> {
                 break;
             }
         }
-        // Another process that replaces this one may already have bound the path.
+        // A replacement process may already have bound the path.
         if self.has_path() {
             let _ = std::fs::remove_file(&self.path);
         }
@@ -132,7 +142,7 @@ fn file_identity(path: &Path) -> Option<(u64, u64)> {
     std::fs::symlink_metadata(path).ok().map(|meta| (meta.dev(), meta.ino()))
 }
 
-/// Serves one connection of a daemon until it closes.
+/// Serves one daemon connection until it closes.
 fn serve_connection<S: Service>(
     stream: &UnixStream,
     identity: Identity,
@@ -140,7 +150,7 @@ fn serve_connection<S: Service>(
     end: &SyncSender<()>,
 ) -> io::Result<()> {
     while let Some((text, fds)) = frame::receive(stream)? {
-        // Longer messages are requests of the service, and are parsed only once.
+        // Control messages are short, so avoid parsing long service requests twice.
         let control = (text.len() < 16).then(|| serde_json::from_slice(&text).ok()).flatten();
         match control {
             Some(Control::Hello) => {
@@ -148,7 +158,7 @@ fn serve_connection<S: Service>(
                 frame::send(stream, &ControlReply::Hello { version, pid: std::process::id() }, &[])?;
             }
             Some(Control::End) => {
-                // It does not matter if this answer is lost.
+                // Exit even if the reply cannot be delivered.
                 let _ = frame::send(stream, &ControlReply::Done, &[]);
                 let _ = end.try_send(());
                 return Ok(());

@@ -1,4 +1,4 @@
-//! The daemon's side.
+//! Starting and monitoring helper processes from the daemon.
 
 use crate::frame::{self, Control, ControlReply};
 use crate::{Error, Identity, failed};
@@ -14,9 +14,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-/// How long a helper may take to listen, and to answer.
+/// Timeout for a helper to start listening or to respond to a request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often it is asked whether it is there.
+/// Interval between liveness probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The daemon's connection to one helper process.
@@ -29,45 +29,59 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// A helper that `command` starts, with `--dir DIR` appended. Nothing is started yet.
+    /// Creates a supervisor for the helper that runs as `command --dir DIR`. Does not start the helper.
     pub fn new(identity: Identity, command: Vec<OsString>, dir: impl Into<PathBuf>) -> Self {
         Self { identity, command, dir: dir.into(), stream: Mutex::default() }
     }
 
-    /// Connects to a running process of this version, or starts one. `spawn` carries out the command, and decides
-    /// for example in which namespace.
+    /// Connects to a running helper of the expected version, or starts one. `spawn` launches the command,
+    /// which lets the caller choose its namespaces, for example.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the old socket cannot be removed, or if the helper cannot be spawned, exits, or does not
+    /// listen within 3 seconds.
     pub fn start(&self, spawn: impl FnOnce(&mut Command) -> io::Result<Child>) -> Result<(), Error> {
         match self.reach() {
             Some((version, _)) if version == self.identity.version => return Ok(()),
             Some((version, pid)) => {
                 let helper = self.identity.name;
-                tracing::info!(helper, version, pid, "replacing a helper process of another version");
-                // It ends because of this request, or at the latest when it finds another socket in place of its
-                // own.
+                tracing::info!(
+                    helper,
+                    version,
+                    pid,
+                    "replacing a helper process that has a different version"
+                );
+                // If this request is lost, the old helper exits once it sees that its socket was replaced.
                 self.end();
             }
             None => {}
         }
-        // A process that hangs ends when it notices that its socket is gone.
+        // An unresponsive helper exits once it sees that its socket was removed.
         if let Err(error) = std::fs::remove_file(self.dir.join(self.identity.socket()))
             && error.kind() != io::ErrorKind::NotFound
         {
-            return Err(failed("remove its old socket")(error));
+            return Err(failed("remove the old socket")(error));
         }
         let mut child =
             self.command().and_then(|mut command| spawn(&mut command)).map_err(failed("start"))?;
         let begun = Instant::now();
         let answered = loop {
-            // If the executable was replaced since this daemon began, the process has another version. It is
-            // better than none.
+            // Accept any version: the executable may have been replaced since the daemon started, and a
+            // mismatched helper is better than none.
             if self.reach().is_some() {
                 break Ok(());
             }
             if let Ok(Some(status)) = child.try_wait() {
-                break Err(failed("start")(io::Error::other(format!("it ended with {status}"))));
+                break Err(failed("start")(io::Error::other(format!(
+                    "the helper process exited ({status})"
+                ))));
             }
             if begun.elapsed() > RESPONSE_TIMEOUT {
-                break Err(failed("connect")(io::Error::new(io::ErrorKind::TimedOut, "it does not listen")));
+                break Err(failed("connect")(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    "timed out waiting for the helper process to listen",
+                )));
             }
             std::thread::sleep(Duration::from_millis(2));
         };
@@ -84,8 +98,8 @@ impl Supervisor {
         Ok(command)
     }
 
-    /// Connects to the process that listens, if there is one. Returns its version and id. Kills one that does not
-    /// answer, because it may still hold what its successor needs.
+    /// Connects to the running helper, if any, and returns its version and PID. Kills an unresponsive helper,
+    /// because it may hold resources that its successor needs.
     fn reach(&self) -> Option<(String, u32)> {
         let stream = UnixStream::connect(self.dir.join(self.identity.socket())).ok();
         let listener = stream.as_ref().and_then(|stream| rustix::net::sockopt::socket_peercred(stream).ok());
@@ -98,9 +112,9 @@ impl Supervisor {
                     tracing::warn!(
                         helper,
                         pid = listener.pid.as_raw_nonzero(),
-                        "killing a helper process that hangs"
+                        "killing an unresponsive helper process"
                     );
-                    // It may have ended meanwhile.
+                    // The process may already have exited.
                     let _ = rustix::process::kill_process(listener.pid, rustix::process::Signal::KILL);
                 }
                 None
@@ -108,28 +122,34 @@ impl Supervisor {
         }
     }
 
-    /// Connects to a running process of any version. Returns its id.
+    /// Connects to a running helper of any version and returns its PID.
     pub fn find(&self) -> Option<u32> {
         self.reach().map(|(_, pid)| pid)
     }
 
-    /// Returns the id of a running process that [`Self::start`] would replace.
+    /// Returns the PID of a running helper that [`Self::start`] would replace.
     pub fn find_outdated(&self) -> Option<u32> {
         self.reach().filter(|(version, _)| version != self.identity.version).map(|(_, pid)| pid)
     }
 
-    /// Whether the process answers.
+    /// Returns whether the helper responds on the current connection.
     pub fn is_alive(&self) -> bool {
         self.ask::<_, ControlReply>(&Control::Hello, &[]).is_ok()
     }
 
-    /// Ends the process. One that does not answer ends when its folder is removed.
+    /// Requests that the helper exit, and disconnects. An unresponsive helper exits when its directory is
+    /// removed.
     pub fn end(&self) {
         let _ = self.ask::<_, ControlReply>(&Control::End, &[]);
         *self.stream.lock() = None;
     }
 
-    /// Sends a request and waits for the reply. After an error the process counts as dead.
+    /// Sends a request and waits for the reply.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the helper is not connected, closes the connection, times out after 3 seconds or sends an
+    /// invalid reply. The helper is then considered dead.
     pub fn ask<Q: Serialize, A: DeserializeOwned>(
         &self,
         request: &Q,
@@ -146,14 +166,15 @@ impl Supervisor {
         };
         let answer = talk();
         if answer.is_err() {
-            // A late answer would be mistaken for the answer to the next request.
+            // A late reply would be mistaken for the reply to the next request.
             *connection = None;
         }
         answer
     }
 }
 
-/// Watches a helper as long as `owner` exists, and calls `restart` when it does not answer.
+/// Probes a helper from a background thread until `owner` is dropped, and calls `restart` whenever it does
+/// not respond.
 pub fn watch<O: Send + Sync + 'static>(
     owner: Weak<O>,
     supervisor: Arc<Supervisor>,
@@ -165,7 +186,7 @@ pub fn watch<O: Send + Sync + 'static>(
             let Some(owner) = owner.upgrade() else { return };
             if !supervisor.is_alive() {
                 let helper = supervisor.identity.name;
-                tracing::warn!(helper, "a helper process does not answer; starting it again");
+                tracing::warn!(helper, "helper process is not responding; restarting it");
                 restart(&owner);
             }
         }

@@ -1,5 +1,5 @@
-//! A helper outlives its supervisors, is found again, and is replaced when it has another version or hangs. The
-//! test program is the helper, too: it calls itself.
+//! Helper lifecycle tests: outliving the supervisor, reconnecting, and replacing an outdated or hung helper.
+//! The test binary re-executes itself as the helper.
 
 use gantry_helper::{Identity, Service, Supervisor, serve, watch};
 use parking_lot::Mutex;
@@ -14,7 +14,7 @@ const NEW: Identity = Identity { name: "counter", version: "2" };
 const DIR: &str = "HELPER_DIR";
 const VERSION: &str = "HELPER_VERSION";
 
-/// Adds numbers, and tells the sum and its own process id.
+/// A service that adds numbers and replies with the sum and its PID.
 #[derive(Default)]
 struct Counter(Mutex<u64>);
 
@@ -41,7 +41,7 @@ fn helper() {
     serve(identity, Path::new(&dir), Arc::new(Counter::default())).unwrap().until_unneeded();
 }
 
-/// A supervisor whose command runs this program as a helper.
+/// A supervisor that runs the test binary as its helper.
 struct TestSupervisor {
     dir: tempfile::TempDir,
 }
@@ -62,7 +62,7 @@ impl TestSupervisor {
         command.stdout(std::process::Stdio::null()).spawn()
     }
 
-    /// Starts or finds the helper.
+    /// Starts the helper or connects to a running one.
     fn start(&self, identity: Identity) -> Supervisor {
         let supervisor = self.supervisor(identity);
         supervisor.start(|_| self.spawn(identity)).unwrap();
