@@ -7,26 +7,26 @@ use rustls::pki_types::CertificateDer;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Gantry's directory of per-host certificates, and Docker's.
+/// Gantry's and Docker's directories for per-host certificates.
 const CERT_DIRS: [&str; 2] = ["/etc/gantry/certs.d", "/etc/docker/certs.d"];
 
-/// How servers are reached.
+/// TLS, proxy and timeout settings for the HTTP client.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Hosts whose certificate is not verified.
     pub insecure: InsecureHosts,
-    /// Directories with a subdirectory `HOST[:PORT]` per server, which holds its CA certificates (`*.crt`) and the
-    /// client certificate (`NAME.cert` and `NAME.key`).
+    /// Directories with a subdirectory `HOST[:PORT]` per server, which holds its CA certificates (`*.crt`)
+    /// and the client certificate (`NAME.cert` and `NAME.key`).
     pub cert_dirs: Vec<PathBuf>,
     /// CA certificates that are trusted for all hosts.
     pub extra_roots: Vec<CertificateDer<'static>>,
     /// Whether the operating system's CA certificates are trusted.
     pub use_system_roots: bool,
-    /// The proxies.
+    /// The HTTP and HTTPS proxies, and the hosts that bypass them.
     pub proxies: Proxies,
-    /// The timeouts.
+    /// Connect, response and upload timeouts.
     pub timeouts: Timeouts,
-    /// Whether connections to this machine and to private networks are refused.
+    /// Whether to block connections to the local host and to private networks.
     pub is_public_only: bool,
     /// The maximum size of a connection's buffer in each direction, in bytes; `None` for hyper's default.
     pub max_buffer_size: Option<usize>,
@@ -48,8 +48,8 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Returns how connections to `host[:port]` are protected. As in Docker, loopback counts as insecure, unless a
-    /// CA is configured for it.
+    /// Returns how connections to `host[:port]` are protected. As in Docker, loopback counts as insecure,
+    /// unless a CA is configured for it.
     pub fn security(&self, host: &str) -> Security {
         let has_ca = || !self.extra_roots.is_empty() || tls::has_authority(&self.cert_dirs, host);
         if self.insecure.names(host) || (is_loopback(host) && !has_ca()) {
@@ -63,11 +63,11 @@ impl Config {
 /// The timeouts of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
-    /// For the TCP connection, and again for the TLS handshake.
+    /// Timeout applied separately to the TCP connect and the TLS handshake.
     pub connect: Duration,
-    /// For the response headers.
+    /// Timeout for receiving the response headers.
     pub response: Duration,
-    /// For any progress of an upload, and for the response after it.
+    /// Timeout for an upload that makes no progress, and for the response that follows an upload.
     pub upload: Duration,
 }
 
@@ -78,7 +78,7 @@ impl Default for Timeouts {
     }
 }
 
-/// How a connection is protected.
+/// The transport security of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Security {
     /// TLS with a valid certificate.
@@ -89,11 +89,11 @@ pub enum Security {
     Plain,
 }
 
-/// A server.
+/// A server's address and transport security.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// `host[:port]`.
+    /// The server, as `host[:port]`.
     pub host: String,
-    /// How connections to it are protected.
+    /// The transport security to use for this server.
     pub security: Security,
 }

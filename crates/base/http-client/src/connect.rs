@@ -1,4 +1,4 @@
-//! Connections: TCP, through a proxy if one is configured, with TLS on top.
+//! Connection setup: TCP, an optional proxy, and TLS.
 
 use parking_lot::Mutex;
 use std::error::Error as StdError;
@@ -23,95 +23,98 @@ use crate::proxy::Proxy;
 use crate::public::is_public;
 use crate::tls::{Trust, TrustError};
 
-/// The longest head of a proxy's answer.
+/// Maximum size of a proxy's response headers, in bytes.
 const MAX_PROXY_HEAD: usize = 16 * 1024;
 
-/// A connection that did not come about.
+/// An error establishing a connection.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// The address has no host, or one that can't be in a certificate.
-    #[error("{0:?} is no address of a host")]
+    /// The URL has no host, or the host is not a valid TLS server name.
+    #[error("invalid host {0:?}")]
     Address(String),
-    /// The system's refusal: unknown name, refused, no route.
+    /// A network error, such as a failed DNS lookup, a refused connection or a missing route.
     #[error(transparent)]
     Reach(Arc<io::Error>),
-    /// Only public addresses may be reached.
-    #[error("{0} is this machine, or in a private network")]
+    /// The host resolves to a local or private address, and only public addresses are allowed.
+    #[error("{0} is a local or private network address")]
     NotPublic(String),
-    /// The proxy is not there.
-    #[error("reach proxy {proxy}")]
+    /// The proxy is unreachable.
+    #[error("failed to connect to proxy {proxy}")]
     Proxy {
-        /// The proxy, without password.
+        /// The proxy's URL, without credentials.
         proxy: String,
-        /// The cause.
+        /// The underlying network error.
         #[source]
         source: Arc<io::Error>,
     },
-    /// The proxy does not connect to there.
+    /// The proxy rejected the `CONNECT` request.
     #[error("proxy {proxy} refused a tunnel to {target}: {answer}")]
     Tunnel {
-        /// The proxy, without password.
+        /// The proxy's URL, without credentials.
         proxy: String,
-        /// Where to.
+        /// The tunnel's destination, as `host:port`.
         target: String,
-        /// The first line of its answer.
+        /// The status line of the proxy's response.
         answer: String,
     },
-    /// Nothing came in time.
-    #[error("{step} with {host}: no answer within {seconds} s")]
+    /// A step of the connection setup timed out.
+    #[error("{step} with {host} timed out after {seconds}s")]
     Timeout {
-        /// What was tried.
+        /// The step that timed out, such as `TLS handshake`.
         step: &'static str,
-        /// With whom.
+        /// The server or proxy that did not respond.
         host: String,
-        /// How long.
+        /// The timeout, in seconds.
         seconds: u64,
     },
-    /// The server is no TLS server.
+    /// The server does not speak TLS.
     #[error(
-        "{host} gave an answer that is not TLS; a registry without TLS must be among the insecure registries of the daemon (--insecure-registry {host})"
+        "{host} sent a response that is not TLS; to use a registry without TLS, add it to the daemon's \
+         insecure registries (--insecure-registry {host})"
     )]
     NotTls {
-        /// The server.
+        /// The server, as `host[:port]`.
         host: String,
-        /// The cause.
+        /// The underlying TLS error.
         #[source]
         source: Arc<io::Error>,
     },
-    /// The authority is not known here.
+    /// The server's certificate is signed by an untrusted CA.
     #[error(
-        "the certificate of {host} can't be trusted: certificate signed by unknown authority (put the authority's certificate into /etc/gantry/certs.d/{host}/ca.crt)"
+        "failed to verify the certificate of {host}: certificate signed by unknown authority (save the CA \
+         certificate as /etc/gantry/certs.d/{host}/ca.crt)"
     )]
     Authority {
-        /// The server.
+        /// The server, as `host[:port]`.
         host: String,
-        /// The cause.
+        /// The underlying TLS error.
         #[source]
         source: Arc<io::Error>,
     },
-    /// Any other failure of the handshake: wrong name, expired, refused.
-    #[error("TLS handshake with {host}")]
+    /// The handshake failed for another reason, such as a hostname mismatch, an expired certificate or
+    /// rejection by the server.
+    #[error("TLS handshake with {host} failed")]
     Handshake {
-        /// The server.
+        /// The server, as `host[:port]`.
         host: String,
-        /// The cause.
+        /// The underlying TLS or network error.
         #[source]
         source: Arc<io::Error>,
     },
-    /// Certificates in the registry's folder.
-    #[error("set up TLS for {host}")]
+    /// The certificates configured for the server could not be loaded.
+    #[error("failed to set up TLS for {host}")]
     Trust {
-        /// The registry.
+        /// The server, as `host[:port]`.
         host: String,
-        /// The cause.
+        /// The error from loading the certificates.
         #[source]
         source: Arc<TrustError>,
     },
 }
 
 impl ConnectError {
-    /// A connection that broke or timed out may succeed the next time. A refused connection, a bad
-    /// certificate or an unknown name will not, so the user should learn of it at once.
+    /// Returns whether a retry may succeed, as after a reset or a TCP timeout. Refused connections, bad
+    /// certificates and unknown hostnames are permanent and should be reported immediately.
     pub(crate) fn is_transient(&self) -> bool {
         use io::ErrorKind::{ConnectionAborted, ConnectionReset, TimedOut};
         match self {
@@ -137,7 +140,7 @@ impl ConnectError {
         let cause = tls_cause(&error).cloned();
         let source = Arc::new(error);
         match cause {
-            // An authority with the same name but another key gives a bad signature.
+            // A CA with the same name but a different key results in `BadSignature`.
             Some(rustls::Error::InvalidCertificate(
                 CertificateError::UnknownIssuer | CertificateError::BadSignature,
             )) => ConnectError::Authority { host, source },
@@ -147,7 +150,7 @@ impl ConnectError {
     }
 }
 
-/// An error of TLS itself, as opposed to one of the connection below it.
+/// Returns the TLS error wrapped in `error`, or `None` for a network error.
 fn tls_cause(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref().and_then(|cause| cause.downcast_ref())
 }
@@ -158,26 +161,28 @@ type Result<T> = std::result::Result<T, ConnectError>;
 pub(crate) struct Connector {
     config: Config,
     endpoint: Endpoint,
-    /// For the server itself.
+    /// TLS configuration for the endpoint itself.
     own: OnceLock<Arc<ClientConfig>>,
-    /// For token servers and storage that the registry names. It does not show this node's certificate.
+    /// TLS configuration for token servers and storage backends that the registry refers to. Omits the client
+    /// certificate.
     others: OnceLock<Arc<ClientConfig>>,
-    /// The same, for other servers that are insecure registries too.
+    /// Like `others`, for hosts that are themselves insecure registries.
     insecure: OnceLock<Arc<ClientConfig>>,
-    /// The last message that a server sent to reject a connection which seemed to be established.
+    /// The most recent TLS error received after a completed handshake.
     late: LateTlsError,
 }
 
-/// In TLS 1.3 a client's handshake ends before the server has checked its certificate. A refusal then arrives
-/// on the open connection, and the HTTP client only notices that it was closed.
+/// A TLS error received after the handshake. In TLS 1.3 the client completes the handshake before the server
+/// verifies the client certificate, so a rejection arrives later, and hyper reports it only as a closed
+/// connection.
 type LateTlsError = Arc<Mutex<Option<ConnectError>>>;
 
-/// Where a connection leads.
+/// The destination of a connection.
 struct Target<'a> {
     tls: bool,
     host: &'a str,
     port: u16,
-    /// `host[:port]` as in the address.
+    /// `host[:port]` as written in the URL.
     authority: &'a str,
 }
 
@@ -200,29 +205,30 @@ impl Connector {
         Connector { config, endpoint, own, others, insecure, late }
     }
 
-    /// The message with which a server rejected a connection after its handshake. It is returned once.
+    /// Takes the TLS error with which the server rejected a connection after the handshake, if any.
     pub fn late_tls_error(&self) -> Option<ConnectError> {
         self.late.lock().take()
     }
 
-    /// The proxy for plain requests to this address, and the credentials that it wants.
+    /// Returns the `Proxy-Authorization` value for a plain HTTP request to `uri`, if its proxy has
+    /// credentials.
     pub fn plain_proxy(&self, uri: &Uri) -> Option<HeaderValue> {
         let target = Target::from_uri(uri).ok().filter(|target| !target.tls)?;
         self.config.proxies.choose(false, target.host, target.port)?.authorization.clone()
     }
 
-    /// Opens a connection for requests to this address.
+    /// Opens a connection for requests to `uri`.
     pub async fn open(&self, uri: &Uri) -> Result<TokioIo<Stream>> {
         let target = Target::from_uri(uri)?;
         let proxy = self.config.proxies.choose(target.tls, target.host, target.port);
         let io = match proxy {
-            // The name is not asked for again: it could have another address by then.
+            // Connect to the checked addresses. Resolving the name again would allow DNS rebinding.
             None if self.config.is_public_only => {
                 Box::new(self.tcp(target.host, &self.public(&target).await?).await?)
             }
             None => Box::new(self.dial(target.host, target.port).await?),
             Some(proxy) if self.config.is_public_only => match self.public(&target).await {
-                // Behind a proxy, often only the proxy knows the names of the world.
+                // Behind a proxy, external names often resolve only on the proxy.
                 Ok(_) | Err(ConnectError::Reach(_)) => self.through(proxy, &target).await?,
                 Err(error) => return Err(error),
             },
@@ -236,16 +242,16 @@ impl Connector {
         Ok(TokioIo::new(Stream { io, proxied: false, refusal }))
     }
 
-    /// Whether a registry that may work without TLS has it.
+    /// Probes whether an insecure registry supports TLS.
     pub async fn has_tls(&self, host: &str) -> Result<bool> {
         let address = format!("https://{host}/");
         let uri: Uri = address.parse().map_err(|_| ConnectError::Address(host.to_owned()))?;
         match self.open(&uri).await {
             Ok(_) => Ok(true),
             Err(ConnectError::Handshake { source, .. }) => Ok(tls_cause(&source).is_some()),
-            // A server without TLS answers in plain text, or waits for the rest of an apparent request.
+            // A plain HTTP server either responds in plain text or waits for the rest of the request.
             Err(ConnectError::NotTls { .. } | ConnectError::Timeout { step: HANDSHAKE, .. }) => Ok(false),
-            // Plain http may use another port or another proxy. If not, it gives the same error.
+            // Plain HTTP may use a different port or proxy. Otherwise it fails with the same error.
             Err(ConnectError::Reach(_) | ConnectError::Proxy { .. } | ConnectError::Tunnel { .. }) => {
                 Ok(false)
             }
@@ -253,7 +259,7 @@ impl Connector {
         }
     }
 
-    /// The addresses of a target, if all of them are public.
+    /// Resolves `target`, failing unless all of its addresses are public.
     async fn public(&self, target: &Target<'_>) -> Result<Vec<SocketAddr>> {
         let found = self.resolve(target.host, target.port).await?;
         match found.iter().all(|address| is_public(address.ip())) {
@@ -271,7 +277,7 @@ impl Connector {
         self.tcp(host, &self.resolve(host, port).await?).await
     }
 
-    /// Tries the addresses in order. They share the timeout, so that a dead one does not use all of it.
+    /// Tries the addresses in order, splitting the timeout so that one unreachable address cannot use it up.
     async fn tcp(&self, host: &str, addresses: &[SocketAddr]) -> Result<TcpStream> {
         let limit = self.config.timeouts.connect;
         let share = limit / u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
@@ -313,7 +319,7 @@ impl Connector {
         Ok(Box::new(session.map_err(|error| ConnectError::handshake(shown, error))?))
     }
 
-    /// A connection to the proxy, with a tunnel through it for TLS.
+    /// Connects to the proxy, and opens a tunnel through it if the target uses TLS.
     async fn through(&self, proxy: &Proxy, target: &Target<'_>) -> Result<Box<dyn Io>> {
         let failed = |source| ConnectError::Proxy { proxy: proxy.to_string(), source };
         let tcp = self.dial(&proxy.host, proxy.port).await.map_err(|error| match error {
@@ -378,7 +384,7 @@ pub(crate) fn whole_seconds(duration: Duration) -> u64 {
     duration.as_secs().max(1)
 }
 
-/// Asks for a tunnel (RFC 9110, 9.3.6) and returns the first line of the answer.
+/// Sends a `CONNECT` request (RFC 9110, section 9.3.6) and returns the response's status line.
 async fn tunnel(io: &mut Box<dyn Io>, proxy: &Proxy, target: &Target<'_>) -> io::Result<String> {
     let host = if target.host.contains(':') { format!("[{}]", target.host) } else { target.host.to_owned() };
     let place = format!("{host}:{}", target.port);
@@ -392,10 +398,10 @@ async fn tunnel(io: &mut Box<dyn Io>, proxy: &Proxy, target: &Target<'_>) -> io:
     io.write_all(&head).await?;
     io.flush().await?;
     let mut answer = Vec::new();
-    // One byte at a time, because the data after the head belongs to the tunnel.
+    // Read one byte at a time, because any data after the headers belongs to the tunnel.
     while !answer.ends_with(b"\r\n\r\n") {
         if answer.len() > MAX_PROXY_HEAD {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the head of its answer does not end"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "response headers are too large"));
         }
         answer.push(io.read_u8().await?);
     }
@@ -404,17 +410,17 @@ async fn tunnel(io: &mut Box<dyn Io>, proxy: &Proxy, target: &Target<'_>) -> io:
     Ok(line.chars().filter(|c| !c.is_control()).take(200).collect())
 }
 
-/// What bytes go over.
+/// A bidirectional byte stream.
 pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
-/// A connection for requests.
+/// An established connection, as passed to hyper.
 pub(crate) struct Stream {
     io: Box<dyn Io>,
-    /// Whether requests go to a proxy, and so must name their host.
+    /// Whether requests are sent to a proxy and therefore need an absolute URL.
     proxied: bool,
-    /// The server, and the place for a message that rejects the connection.
+    /// The server's name and the slot for a post-handshake TLS error. `None` without TLS.
     refusal: Option<(String, LateTlsError)>,
 }
 
@@ -463,7 +469,7 @@ impl AsyncWrite for Stream {
     }
 }
 
-/// The connector's own error behind the HTTP client's "client error (Connect)".
+/// Finds the [`ConnectError`] behind hyper's generic "client error (Connect)".
 pub(crate) fn cause_of(error: &(dyn StdError + 'static)) -> Option<ConnectError> {
     let mut next = error.source();
     while let Some(cause) = next {

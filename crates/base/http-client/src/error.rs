@@ -1,4 +1,4 @@
-//! Why a request failed.
+//! The HTTP client's error type.
 
 use crate::connect::ConnectError;
 use http::{Method, StatusCode};
@@ -7,26 +7,26 @@ use std::time::Duration;
 /// The result of a request.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// A failed request. URLs are without user information and query, which may hold secrets.
+/// A failed request. URLs omit the user information and query, which may contain secrets.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No connection could be established.
-    #[error("connect to {host}")]
+    #[error("failed to connect to {host}")]
     Connect {
-        /// `host[:port]`.
+        /// The server, as `host[:port]`.
         host: String,
-        /// The cause.
+        /// The underlying connection error.
         #[source]
         source: ConnectError,
     },
     /// The server did not respond in time.
-    #[error("{method} {url}: no answer within {seconds} s")]
+    #[error("{method} {url}: no response within {seconds}s")]
     Timeout {
         /// The request's method.
         method: Method,
         /// The request's URL.
         url: String,
-        /// The timeout.
+        /// The timeout, in seconds.
         seconds: u64,
     },
     /// The connection broke during the request.
@@ -36,20 +36,20 @@ pub enum Error {
         method: Method,
         /// The request's URL.
         url: String,
-        /// The cause.
+        /// The underlying transport error.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The server responded with an unexpected status.
-    #[error("{method} {url}: the server answered {status}: {message}")]
+    #[error("{method} {url}: the server returned {status}: {message}")]
     Status {
         /// The request's method.
         method: Method,
         /// The request's URL.
         url: String,
-        /// The status.
+        /// The response's status code.
         status: StatusCode,
-        /// The server's explanation, or ours.
+        /// The server's error message, or a description of the failed operation.
         message: String,
         /// The value of `Retry-After`.
         retry_after: Option<Duration>,
@@ -59,13 +59,13 @@ pub enum Error {
     Invalid {
         /// The request's URL.
         url: String,
-        /// What is wrong.
+        /// A description of the problem.
         reason: &'static str,
     },
 }
 
 impl Error {
-    /// Whether the same request may succeed a moment later.
+    /// Returns whether retrying the request may succeed.
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Broken { .. } | Self::Timeout { .. } => true,

@@ -1,4 +1,4 @@
-//! Single requests to a URL: downloads, and small messages.
+//! One-off requests to a URL, such as downloads and JSON posts.
 
 use std::pin::Pin;
 
@@ -21,35 +21,44 @@ use crate::config::{Config, Endpoint, Security};
 use crate::error::{Error, Result};
 use crate::transport::{Response, Transport, Upload};
 
-/// More redirects than this are treated as a loop.
+/// The redirect limit. Longer chains are treated as a loop.
 pub const MAX_REDIRECTS: usize = 10;
 
-/// What a server says about the version of a file, in its own words. Empty means that it says nothing.
+/// The HTTP cache validators of a remote file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Version {
-    /// The header `ETag`.
+    /// The `ETag` header, or empty if the server sent none.
     pub tag: String,
-    /// The header `Last-Modified`.
+    /// The `Last-Modified` header, or empty if the server sent none.
     pub modified: String,
 }
 
 /// A file that is being downloaded.
 pub struct Download {
-    /// Its version.
+    /// The validators to pass to the next [`fetch_newer`] call.
     pub version: Version,
-    /// Its content.
+    /// The response body.
     pub content: Pin<Box<dyn AsyncRead + Send>>,
 }
 
-/// Opens the file at an address over http or https, through the node's proxies and with its authorities.
-/// Follows redirects, but not from https to http.
+/// Starts downloading an HTTP or HTTPS URL, following redirects.
+///
+/// # Errors
+///
+/// Fails if the URL is invalid, the connection fails or times out, or the server does not return the file.
+/// Redirect loops and redirects from HTTPS to HTTP are also errors.
 pub async fn fetch(address: &str, config: &Config) -> Result<impl AsyncRead + Send + Unpin + use<>> {
     let (answer, _) = fetch_from(address, 0, config).await?;
     Ok(content(answer))
 }
 
-/// As [`fetch`], unless the server says that the file still has the known version. `authorization` is the value of that
-/// header, if the file needs one; other servers do not get it.
+/// Downloads a URL like [`fetch`], but returns `None` if the file still matches the `known` version.
+///
+/// `authorization` is sent as the `Authorization` header, and is dropped on a redirect to another host.
+///
+/// # Errors
+///
+/// Fails like [`fetch`], or if `authorization` is not a valid header value.
 pub async fn fetch_newer(
     address: &str,
     known: &Version,
@@ -67,7 +76,7 @@ pub async fn fetch_newer(
             value.set_sensitive(true);
             value
         });
-        let wrong = |_| Error::invalid(address, "the authorization is not a valid header value");
+        let wrong = |_| Error::invalid(address, "invalid Authorization header value");
         headers.insert(http::header::AUTHORIZATION, value.map_err(wrong)?);
     }
     let answer = follow(address, headers, config).await?;
@@ -89,7 +98,13 @@ fn content(answer: Response) -> impl AsyncRead + Send + Unpin + use<> {
     StreamReader::new(Box::pin(answer.into_body().into_data_stream().map_err(std::io::Error::other)))
 }
 
-/// As [`fetch`], from `offset` on. The answer's body starts there, or at 0 if the second value says so.
+/// Downloads a URL like [`fetch`], starting at byte `offset`.
+///
+/// Returns the response and the offset at which its body starts, which is 0 if the server ignored the range.
+///
+/// # Errors
+///
+/// Fails like [`fetch`], or if the server returns a different range.
 pub async fn fetch_from(address: &str, offset: u64, config: &Config) -> Result<(Response, u64)> {
     let mut headers = HeaderMap::new();
     if offset > 0 {
@@ -104,11 +119,15 @@ pub async fn fetch_from(address: &str, offset: u64, config: &Config) -> Result<(
 }
 
 fn refused(address: &str, status: StatusCode) -> Error {
-    let (method, message) = (Method::GET, "the file can't be fetched".to_owned());
+    let (method, message) = (Method::GET, "failed to download the file".to_owned());
     Error::Status { method, url: shown(address), status, message, retry_after: None }
 }
 
-/// Sends a JSON document to an address over http or https, through the node's proxies and with its authorities.
+/// Posts a JSON document to an HTTP or HTTPS URL.
+///
+/// # Errors
+///
+/// Fails if the URL is invalid, the connection fails or times out, or the status is not 2xx.
 pub async fn post_json(address: &str, document: Bytes, config: &Config) -> Result<()> {
     let transport = transport(address, config)?.1;
     let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
@@ -116,12 +135,16 @@ pub async fn post_json(address: &str, document: Bytes, config: &Config) -> Resul
     if answer.status().is_success() {
         return Ok(());
     }
-    let (method, message) = (Method::POST, "the message was not taken".to_owned());
+    let (method, message) = (Method::POST, "the request was rejected".to_owned());
     let url = shown(address);
     Err(Error::Status { method, url, status: answer.status(), message, retry_after: None })
 }
 
-/// Sends one request as it is, through the node's proxies and with its authorities.
+/// Sends a single request without following redirects or checking the status.
+///
+/// # Errors
+///
+/// Fails if the URL is invalid, or the connection fails or times out.
 pub async fn send(request: http::Request<Bytes>, config: &Config) -> Result<Response> {
     let (head, body) = request.into_parts();
     let url = head.uri.to_string();
@@ -129,21 +152,21 @@ pub async fn send(request: http::Request<Bytes>, config: &Config) -> Result<Resp
     transport(&url, config)?.1.send(&head.method, &url, head.headers, &body).await
 }
 
-/// The host of an address, and the way to it.
+/// Returns the URL's `host[:port]` and a transport for it.
 fn transport(url: &str, config: &Config) -> Result<(String, Transport)> {
     let wrong = |reason| Error::invalid(url, reason);
-    let uri: Uri = url.parse().map_err(|_| wrong("the address is not valid"))?;
-    let host = uri.authority().ok_or_else(|| wrong("the address has no host"))?.as_str().to_owned();
+    let uri: Uri = url.parse().map_err(|_| wrong("invalid URL"))?;
+    let host = uri.authority().ok_or_else(|| wrong("the URL has no host"))?.as_str().to_owned();
     let security = match uri.scheme_str() {
         Some("http") => Security::Plain,
         Some("https") => config.security(&host),
-        _ => return Err(wrong("only http and https are known")),
+        _ => return Err(wrong("only http and https URLs are supported")),
     };
     let transport = Transport::new(Endpoint { host: host.clone(), security }, config);
     Ok((host, transport))
 }
 
-/// Asks for a file, and follows redirects to the first other answer.
+/// Sends a `GET` request and returns the first response that is not a redirect.
 async fn follow(address: &str, mut headers: HeaderMap, config: &Config) -> Result<Response> {
     let (mut url, login) = split_login(address);
     if let Some(login) = login {
@@ -169,8 +192,8 @@ async fn follow(address: &str, mut headers: HeaderMap, config: &Config) -> Resul
     Err(Error::invalid(&url, "too many redirects"))
 }
 
-/// Takes `user:password` out of an address of the web, and makes it the value of `Authorization` (RFC 7617). Elsewhere a user
-/// belongs to the address.
+/// Splits `user:password` off an HTTP or HTTPS URL, returning the remaining URL and a Basic `Authorization`
+/// value (RFC 7617). URLs with other schemes are returned unchanged.
 pub fn split_login(address: &str) -> (String, Option<String>) {
     let split = || {
         let (scheme, rest) =
@@ -188,25 +211,29 @@ pub fn split_login(address: &str) -> (String, Option<String>) {
     split().unwrap_or_else(|| (address.to_owned(), None))
 }
 
-/// Resolves the value of a `Location` header against the request's URL. Fails if `base` is not absolute.
+/// Resolves the value of a `Location` header against the request's URL.
+///
+/// # Errors
+///
+/// Returns [`Error::Invalid`] if `text` is relative and `base` is not an absolute URL.
 pub fn resolve_url(text: &str, base: &str) -> Result<String> {
     if text.starts_with("https://") || text.starts_with("http://") {
         return Ok(text.to_owned());
     }
-    let wrong = || Error::invalid(base, "the address is not valid");
+    let wrong = || Error::invalid(base, "invalid URL");
     let base: Uri = base.parse().map_err(|_| wrong())?;
     let (Some(scheme), Some(authority)) = (base.scheme_str(), base.authority()) else { return Err(wrong()) };
     let path = if text.starts_with('/') { text.to_owned() } else { format!("/{text}") };
     Ok(format!("{scheme}://{authority}{path}"))
 }
 
-/// Whether a `206 Partial Content` response starts at this byte offset.
+/// Returns whether a `206 Partial Content` response starts at byte `offset`.
 pub fn range_starts_at(answer: &Response, offset: u64) -> bool {
     let range = answer.headers().get(http::header::CONTENT_RANGE).and_then(|value| value.to_str().ok());
     range.is_some_and(|range| range.starts_with(&format!("bytes {offset}-")))
 }
 
-/// An invalid value becomes an empty one, which servers ignore or reject.
+/// Converts `text` to a header value. Invalid input yields an empty value, which servers ignore or reject.
 fn header(text: &str) -> HeaderValue {
     HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }

@@ -4,8 +4,7 @@ use ipnet::IpNet;
 use std::collections::HashSet;
 use std::net::IpAddr;
 
-/// Hosts whose certificate is not verified and that may speak plain http: the configured ones, and those
-/// on loopback.
+/// Hosts that may use an unverified certificate or plain HTTP: the configured hosts, plus loopback.
 #[derive(Clone, Debug, Default)]
 pub struct InsecureHosts {
     hosts: HashSet<String>,
@@ -27,7 +26,7 @@ impl InsecureHosts {
         registries
     }
 
-    /// Whether this host (`host[:port]`) was configured to be insecure.
+    /// Returns whether `domain` (`host[:port]`) is explicitly configured as insecure.
     pub fn names(&self, domain: &str) -> bool {
         let (host, port) = split_port(domain);
         let domain = domain.to_ascii_lowercase();
@@ -39,12 +38,12 @@ impl InsecureHosts {
         address.is_some_and(|address| self.networks.iter().any(|network| network.contains(&address)))
     }
 
-    /// Whether this host may work without a valid certificate: it is configured so, or is on loopback.
+    /// Returns whether `domain` is configured as insecure or is a loopback host.
     pub fn allows(&self, domain: &str) -> bool {
         self.names(domain) || is_loopback(domain)
     }
 
-    /// The entries, sorted, as `docker info` shows them.
+    /// Returns the sorted entries, as shown by `docker info`.
     pub fn entries(&self) -> Vec<String> {
         let networks = self.networks.iter().map(IpNet::to_string);
         let mut entries: Vec<String> = self.hosts.iter().cloned().chain(networks).collect();
@@ -53,18 +52,18 @@ impl InsecureHosts {
     }
 }
 
-/// Whether `host[:port]` is `localhost` or a loopback address.
+/// Returns whether `host[:port]` is `localhost` or a loopback address.
 pub fn is_loopback(domain: &str) -> bool {
     let (host, _) = split_port(domain);
     host.eq_ignore_ascii_case("localhost") || address_of(host).is_some_and(|address| address.is_loopback())
 }
 
-/// The IP address that a host is written as, with or without brackets.
+/// Parses `host` as an IP address, with or without brackets.
 pub(crate) fn address_of(host: &str) -> Option<IpAddr> {
     host.trim_matches(['[', ']']).parse().ok()
 }
 
-/// Host and port of an authority; brackets of IPv6 stay.
+/// Splits an authority into host and port. IPv6 addresses keep their brackets.
 pub(crate) fn split_port(authority: &str) -> (&str, Option<u16>) {
     match authority.rsplit_once(':') {
         Some((host, port)) if !port.contains(']') => (host, port.parse().ok()),

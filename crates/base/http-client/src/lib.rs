@@ -1,17 +1,27 @@
 //! Gantry's HTTP client.
 //!
-//! Requests to registries, S3, webhooks, OpenID providers, ACME servers and OpenTelemetry collectors all use it, so
-//! they share one implementation of proxies, TLS and timeouts.
+//! Requests to registries, S3, webhooks, OpenID providers, ACME servers and OpenTelemetry collectors all use
+//! it, so they share one implementation of proxies, TLS and timeouts, set up through [`Config`].
 //!
-//! | to | use |
+//! | Task | API |
 //! |---|---|
-//! | send one request to a URL | [`send`], [`post_json`] |
-//! | download a file, following redirects | [`fetch`], [`fetch_newer`] |
-//! | send many requests over pooled connections | [`Transport`] |
-//! | send a request over a stream that is already connected | [`send_over`] |
-//! | configure TLS for another protocol | [`tls::Trust`] |
+//! | Send one request to a URL | [`send`], [`post_json`] |
+//! | Download a file, following redirects | [`fetch()`], [`fetch_newer`] |
+//! | Send many requests over pooled connections | [`Transport`] |
+//! | Send a request over an existing stream | [`send_over`] |
+//! | Configure TLS for another protocol | [`tls::Trust`] |
 //!
-//! The client does not retry, and its errors never contain the user information or the query of a URL.
+//! The client does not retry, and its errors never contain a URL's user information or query.
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_http_client::{Config, InsecureHosts, Security};
+//!
+//! let config = Config { insecure: InsecureHosts::new(["10.0.0.0/8"]), ..Config::default() };
+//! assert_eq!(config.security("10.1.2.3:5000"), Security::Unverified);
+//! assert_eq!(config.security("registry.example.com"), Security::Verified);
+//! ```
 
 mod config;
 mod connect;

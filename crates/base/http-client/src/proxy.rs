@@ -1,5 +1,5 @@
-//! Proxies for outgoing requests, by the rules that Go programs apply to HTTP_PROXY, HTTPS_PROXY
-//! and NO_PROXY.
+//! Proxy selection for outgoing requests, following Go's rules for `HTTP_PROXY`, `HTTPS_PROXY` and
+//! `NO_PROXY`.
 
 use std::net::IpAddr;
 
@@ -12,7 +12,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::insecure::{address_of, is_loopback, split_port};
 
-/// Which requests go through which proxy.
+/// The HTTP and HTTPS proxies, and the hosts that bypass them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Proxies {
     http: Option<Proxy>,
@@ -20,7 +20,7 @@ pub struct Proxies {
     except: Vec<NoProxyRule>,
 }
 
-/// One proxy.
+/// A proxy's address and credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Proxy {
     pub host: String,
@@ -37,14 +37,14 @@ impl std::fmt::Display for Proxy {
     }
 }
 
-/// A proxy that can't be used. The texts omit its address, which may contain a password.
+/// An invalid proxy URL. The messages omit the URL, which may contain a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProxyError {
-    /// For instance socks5.
-    #[error("the {0} proxy is neither http:// nor https://, other kinds are not supported")]
+    /// The scheme is unsupported, for example `socks5`.
+    #[error("unsupported scheme for the {0} proxy: expected http:// or https://")]
     Scheme(&'static str),
-    /// Not an address.
-    #[error("the address of the {0} proxy is not valid: http://[USER:PASSWORD@]HOST:PORT is expected")]
+    /// The URL is malformed.
+    #[error("invalid {0} proxy address: expected http://[USER:PASSWORD@]HOST:PORT")]
     Address(&'static str),
 }
 
@@ -53,7 +53,7 @@ enum NoProxyRule {
     Everything,
     Network(IpNet),
     Address(IpAddr, Option<u16>),
-    /// Without the leading dot. With `sub`, only hosts below the domain match.
+    /// A domain name without its leading dot. With `below_only`, only subdomains match.
     Domain {
         name: String,
         port: Option<u16>,
@@ -62,7 +62,11 @@ enum NoProxyRule {
 }
 
 impl Proxies {
-    /// Accepts the values of HTTP_PROXY, HTTPS_PROXY and NO_PROXY. An empty text counts as none.
+    /// Parses the values of `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`. An empty string means unset.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a proxy URL is malformed or has a scheme other than `http` or `https`.
     pub fn new(http: &str, https: &str, except: &str) -> Result<Proxies, ProxyError> {
         Ok(Proxies {
             http: parse_proxy(http, "HTTP")?,
@@ -71,13 +75,18 @@ impl Proxies {
         })
     }
 
-    /// Like [`Proxies::new`], with the values that `variable` returns for these names in upper or else lower case.
+    /// Looks up the proxy environment variables with `variable`, preferring the uppercase names to the
+    /// lowercase ones.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a proxy URL is invalid; see [`Proxies::new`].
     pub fn from_env(variable: impl Fn(&str) -> Option<String>) -> Result<Proxies, ProxyError> {
         let read = |name: &str| variable(name).or_else(|| variable(&name.to_lowercase())).unwrap_or_default();
         Proxies::new(&read("HTTP_PROXY"), &read("HTTPS_PROXY"), &read("NO_PROXY"))
     }
 
-    /// The proxy for a request to this host.
+    /// Returns the proxy for a request to `host`, or `None` to connect directly.
     pub(crate) fn choose(&self, tls: bool, host: &str, port: u16) -> Option<&Proxy> {
         let proxy = if tls { self.https.as_ref() } else { self.http.as_ref() };
         proxy.filter(|_| !is_loopback(host) && !self.except.iter().any(|except| except.holds(host, port)))
@@ -151,7 +160,7 @@ fn parse_proxy(text: &str, which: &'static str) -> Result<Option<Proxy>, ProxyEr
     Ok(Some(Proxy { host, port, tls, authorization }))
 }
 
-/// User and password of an address are percent-encoded there.
+/// Builds a Basic authorization header from a URL's percent-encoded `user:password`.
 fn basic(user: &str) -> Option<HeaderValue> {
     let (user, password) = user.split_once(':').unwrap_or((user, ""));
     let user = percent_decode_str(user).decode_utf8().ok()?;

@@ -1,16 +1,18 @@
-//! Public addresses: those at which this machine reaches no more than anybody else does.
+//! Detection of public IP addresses, used to prevent server-side request forgery (SSRF).
 
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
-/// Whether an address is neither one of this machine nor in a private network.
+/// Returns whether `address` is globally routable and does not belong to this host.
 pub(crate) fn is_public(address: IpAddr) -> bool {
-    // Only this machine's own addresses can be bound. Its firewall lets it talk to itself.
+    // Binding succeeds only for this host's own addresses. Exclude them, because the firewall admits local
+    // connections.
     is_global(address) && UdpSocket::bind((address.to_canonical(), 0)).is_err()
 }
 
 fn is_global(address: IpAddr) -> bool {
     match address.to_canonical() {
-        // RFC 6890: this network, private networks, carriers' networks, loopback, link-local, multicast and reserved.
+        // RFC 6890: "this network", private, carrier-grade NAT, loopback, link-local, multicast and reserved
+        // ranges.
         IpAddr::V4(address) => !matches!(
             address.octets(),
             [0 | 10 | 127 | 224.., ..]
@@ -20,7 +22,7 @@ fn is_global(address: IpAddr) -> bool {
                 | [192, 168, ..]
         ),
         IpAddr::V6(address) => match address.segments() {
-            // RFC 6052: a gateway leads to the IPv4 address at the end.
+            // RFC 6052: a NAT64 gateway forwards to the embedded IPv4 address.
             [0x64, 0xff9b, 0, 0, 0, 0, high, low] => {
                 is_global(Ipv4Addr::from_bits(u32::from(high) << 16 | u32::from(low)).into())
             }

@@ -13,64 +13,64 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
-/// Certificates that cannot be used.
+/// An error loading certificates or building a TLS configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
-    /// The folder can't be listed.
-    #[error("read folder {}", path.display())]
+    /// A certificate directory cannot be listed.
+    #[error("failed to read directory {}", path.display())]
     Dir {
-        /// The folder.
+        /// Path of the directory.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// Not PEM, or not readable.
-    #[error("read {what} in {}", path.display())]
+    /// A file is unreadable or is not valid PEM.
+    #[error("failed to read {what} from {}", path.display())]
     Pem {
-        /// What was expected.
+        /// The expected content, such as `a private key`.
         what: &'static str,
-        /// The file.
+        /// Path of the PEM file.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O or parse error.
         #[source]
         source: pem::Error,
     },
-    /// A file without any certificate.
+    /// A file contains no certificates.
     #[error("no certificate in {}", .0.display())]
     Empty(PathBuf),
-    /// A certificate without key.
+    /// A client certificate has no corresponding key file.
     #[error(
-        "missing key {} for client certificate {}; certificates of authorities have the extension .crt",
+        "missing key {} for client certificate {}; CA certificates must use the extension .crt",
         key.display(),
         certificate.display()
     )]
     NoKey {
-        /// What is expected.
+        /// Path of the missing key file.
         key: PathBuf,
-        /// What is there.
+        /// Path of the client certificate.
         certificate: PathBuf,
     },
-    /// Certificate and key that TLS refuses.
-    #[error("use {}", path.display())]
+    /// rustls rejected a certificate file or its key.
+    #[error("cannot use certificate {}", path.display())]
     Refused {
-        /// The file.
+        /// Path of the certificate.
         path: PathBuf,
-        /// The cause.
+        /// The reason for the rejection.
         #[source]
         source: rustls::Error,
     },
     /// The client certificate and its key do not match, or have an unsupported type.
-    #[error("use the client certificate")]
+    #[error("cannot use the client certificate")]
     Identity(#[source] rustls::Error),
-    /// TLS can't be set up at all.
-    #[error("configure TLS")]
+    /// The TLS configuration cannot be built, for example because no CA is trusted.
+    #[error("failed to configure TLS")]
     Setup(#[source] Arc<dyn std::error::Error + Send + Sync>),
 }
 
 type Result<T> = std::result::Result<T, TrustError>;
 
-/// Whether an administrator has added an authority for this registry.
+/// Returns whether any of `dirs` has a CA certificate for `host`.
 pub(crate) fn has_authority(dirs: &[PathBuf], host: &str) -> bool {
     dirs.iter().any(|dir| files(&dir.join(host), "crt").is_ok_and(|found| !found.is_empty()))
 }
@@ -90,8 +90,8 @@ struct ClientIdentity {
 }
 
 impl Trust {
-    /// Trusts `authorities`, or the operating system's CA certificates if that is `None`. Certificates that cannot
-    /// be a trust anchor are skipped, because bundles often contain some.
+    /// Trusts `authorities`, or the operating system's CA certificates if that is `None`. Certificates that
+    /// cannot be a trust anchor are skipped, because bundles often contain some.
     pub fn new(authorities: Option<Vec<CertificateDer<'static>>>) -> Trust {
         let roots = if authorities.is_some() { RootCertStore::empty() } else { native_roots().clone() };
         let mut trust = Trust { private: Vec::new(), roots, own: None };
@@ -104,8 +104,8 @@ impl Trust {
         Trust { own: Some(ClientIdentity { chain, key, path: None }), ..self }
     }
 
-    /// Reads Docker's `certs.d` layout: in `DIR/HOST`, `*.crt` are CA certificates, and `NAME.cert` with `NAME.key`
-    /// is the client certificate.
+    /// Reads Docker's `certs.d` layout: in `DIR/HOST`, `*.crt` are CA certificates, and `NAME.cert` with
+    /// `NAME.key` is the client certificate.
     pub(crate) fn for_host(
         dirs: &[PathBuf],
         host: &str,
@@ -127,11 +127,12 @@ impl Trust {
         Ok(trust)
     }
 
-    /// Like [`Trust::new`] and [`Trust::with_identity`], from PEM files. `identity` is a certificate and its key.
+    /// Loads the CA certificates and the client identity from PEM files; see [`Trust::new`] and
+    /// [`Trust::with_identity`]. `identity` holds the certificate and key paths.
     ///
     /// # Errors
     ///
-    /// Fails if a file cannot be read or does not contain what it should.
+    /// Fails if a file cannot be read or does not contain a valid certificate or key.
     pub fn from_files(authorities: Option<&Path>, identity: Option<(PathBuf, PathBuf)>) -> Result<Trust> {
         let own = identity.map(|(certificate, key)| ClientIdentity::read(key, certificate)).transpose()?;
         Ok(Trust { own, ..Trust::new(authorities.map(read_authorities).transpose()?) })
@@ -142,7 +143,12 @@ impl Trust {
         self.private.extend(authorities);
     }
 
-    /// TLS that verifies the server. With `present_identity`, it presents this node's certificate if there is one.
+    /// Builds a client configuration that verifies the server. If `present_identity` is set, it presents the
+    /// client certificate, if any.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no CA is trusted, or if the client key is unsupported or does not match its certificate.
     pub fn verified(&self, present_identity: bool) -> Result<Arc<ClientConfig>> {
         let inner = WebPkiServerVerifier::builder_with_provider(Arc::new(self.roots.clone()), provider());
         let inner = match inner.build() {
@@ -152,7 +158,12 @@ impl Trust {
         self.config(Arc::new(TrustVerifier { inner, private: self.private.clone() }), present_identity)
     }
 
-    /// TLS that takes any certificate.
+    /// Builds a client configuration that accepts any server certificate.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `present_identity` is set and the client key is unsupported or does not match its
+    /// certificate.
     pub fn unverified(&self, present_identity: bool) -> Result<Arc<ClientConfig>> {
         self.config(Arc::new(InsecureVerifier { provider: provider() }), present_identity)
     }
@@ -199,7 +210,7 @@ impl ClientIdentity {
 ///
 /// Fails if the file cannot be read, or if none of its certificates can be a trust anchor.
 pub fn read_authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
-    let all = certificates("the certificate of an authority", path)?;
+    let all = certificates("a CA certificate", path)?;
     let checked = all.iter().map(|certificate| RootCertStore::empty().add(certificate.clone()));
     match checked.reduce(std::result::Result::or) {
         Some(Err(source)) => Err(TrustError::Refused { path: path.to_owned(), source }),
@@ -207,7 +218,7 @@ pub fn read_authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     }
 }
 
-/// The files with this extension, sorted by name. A missing folder has none.
+/// Lists the files in `dir` that have `extension`, sorted by name. A missing directory is treated as empty.
 fn files(dir: &Path, extension: &str) -> Result<Vec<PathBuf>> {
     let failed = |source| TrustError::Dir { path: dir.to_owned(), source };
     let entries = match std::fs::read_dir(dir) {
@@ -238,13 +249,13 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::clone(PROVIDER.get_or_init(|| Arc::new(rustls::crypto::ring::default_provider())))
 }
 
-/// The host's trust roots are read only once, because that takes some milliseconds.
+/// Returns the system's CA certificates, which are cached because loading takes several milliseconds.
 fn native_roots() -> &'static RootCertStore {
     static ROOTS: OnceLock<RootCertStore> = OnceLock::new();
     ROOTS.get_or_init(|| {
         let found = rustls_native_certs::load_native_certs();
         for error in found.errors {
-            tracing::warn!(%error, "a trust root of the host can't be read");
+            tracing::warn!(%error, "failed to read a system CA certificate");
         }
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(found.certs);
@@ -252,9 +263,9 @@ fn native_roots() -> &'static RootCertStore {
     })
 }
 
-/// Verifies as usual, and also accepts a certificate that the administrator has added itself. `openssl req
-/// -x509` makes authorities. webpki refuses them as server certificates, although everybody uses them that
-/// way.
+/// A verifier that also accepts a server certificate that is itself one of the configured CA certificates.
+/// `openssl req -x509` marks self-signed certificates as CAs; webpki rejects those as server certificates,
+/// although they are commonly used that way.
 #[derive(Debug)]
 struct TrustVerifier {
     inner: Arc<WebPkiServerVerifier>,
@@ -315,7 +326,7 @@ fn verify_dates(
     }
 }
 
-/// For registries that the administrator calls insecure.
+/// A verifier that accepts any certificate, for insecure registries.
 #[derive(Debug)]
 struct InsecureVerifier {
     provider: Arc<CryptoProvider>,

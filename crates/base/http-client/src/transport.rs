@@ -45,9 +45,9 @@ pub enum Upload {
     Bytes(Bytes),
     /// The content of a file.
     File {
-        /// The file.
+        /// Path of the file to send.
         path: PathBuf,
-        /// Its size in bytes.
+        /// File size in bytes.
         size: u64,
         /// Receives the number of bytes sent so far.
         sent: watch::Sender<u64>,
@@ -56,14 +56,14 @@ pub enum Upload {
     Stream {
         /// Opens the stream.
         source: Source,
-        /// Its size in bytes.
+        /// Total length of the stream in bytes.
         size: u64,
         /// Receives the number of bytes sent so far.
         sent: watch::Sender<u64>,
     },
 }
 
-/// Gives the bytes of a body, for each attempt anew.
+/// A function that opens a fresh body stream for each attempt.
 pub struct Source(pub Box<dyn Fn() -> ChunkStream + Send + Sync>);
 
 impl std::fmt::Debug for Source {
@@ -110,7 +110,7 @@ fn counted(pieces: ChunkStream, sent: watch::Sender<u64>) -> Body {
     StreamBody::new(frames).boxed_unsync()
 }
 
-/// Sends requests; keeps connections open between them.
+/// An HTTP/1.1 client with a connection pool.
 pub struct Transport {
     client: Client<tower::util::BoxCloneSyncService<Uri, TokioIo<Stream>, ConnectError>, Body>,
     connector: Arc<Connector>,
@@ -125,8 +125,8 @@ impl std::fmt::Debug for Transport {
 }
 
 impl Transport {
-    /// Creates a transport for one server. It can also reach others, such as the targets of redirects, but presents
-    /// the client certificate only to `endpoint`.
+    /// Creates a transport for one server. It can also reach others, such as the targets of redirects, but
+    /// presents the client certificate only to `endpoint`.
     pub fn new(endpoint: Endpoint, config: &Config) -> Transport {
         let connector = Arc::new(Connector::new(endpoint.clone(), config.clone()));
         let opener = Arc::clone(&connector);
@@ -143,12 +143,17 @@ impl Transport {
         Transport { client, connector, endpoint, timeouts: config.timeouts }
     }
 
-    /// How long an answer, or the next piece of it, may take.
+    /// Returns the timeout for the response headers and for each chunk of the body.
     pub fn response_timeout(&self) -> Duration {
         self.timeouts.response
     }
 
-    /// `http` or `https`; a server that may do without TLS is probed.
+    /// Returns the endpoint's scheme, `http` or `https`. An insecure endpoint is probed for TLS support.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Connect`] if the probe is inconclusive, for example because the connection times out
+    /// or the certificates cannot be loaded.
     pub async fn scheme(&self) -> Result<&'static str> {
         let host = &self.endpoint.host;
         match self.endpoint.security {
@@ -181,7 +186,7 @@ impl Transport {
             };
             let mut request = Request::new(body.body().map_err(unreadable)?);
             *request.method_mut() = method.clone();
-            *request.uri_mut() = url.parse().map_err(|_| Error::invalid(url, "the address is not valid"))?;
+            *request.uri_mut() = url.parse().map_err(|_| Error::invalid(url, "invalid URL"))?;
             *request.headers_mut() = headers;
             let response = self.request(request);
             let timeouts = self.timeouts;
@@ -199,7 +204,8 @@ impl Transport {
         })
     }
 
-    /// Like [`Transport::send`], for callers that limit the wait themselves: only the connect timeout applies.
+    /// Like [`Transport::send`], for callers that limit the wait themselves: only the connect timeout
+    /// applies.
     ///
     /// # Errors
     ///
@@ -223,7 +229,7 @@ impl Transport {
     }
 }
 
-/// Waits for an answer as long as the upload makes progress.
+/// Waits for the response, timing out only if the upload makes no progress for `limit`.
 async fn while_moving<F: Future>(
     limit: Duration,
     mut sent: watch::Receiver<u64>,
@@ -257,7 +263,7 @@ where
     B: hyper::body::Body<Data: Send, Error: Into<Box<dyn StdError + Send + Sync>>> + Send + 'static,
 {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // Errors of the connection reach the caller through the response.
+    // Connection errors reach the caller through the response.
     gantry_task::spawn(connection.with_upgrades());
     sender.send_request(request).await
 }
