@@ -1,4 +1,4 @@
-//! eBPF programs that are assembled by hand (bpf(2), linux/bpf.h).
+//! Hand-assembled eBPF programs (bpf(2), linux/bpf.h).
 
 use std::io;
 use std::os::fd::{FromRawFd, OwnedFd};
@@ -45,7 +45,7 @@ pub(crate) fn words(low: u32, high: u32) -> u64 {
     u64::from(low) | u64::from(high) << 32
 }
 
-/// Gives a program of a `BPF_PROG_TYPE` to the kernel.
+/// Loads `program` into the kernel. `kind` is a `BPF_PROG_TYPE_*` constant.
 pub(crate) fn load(kind: u32, program: &[Instruction]) -> io::Result<OwnedFd> {
     const BPF_PROG_LOAD: libc::c_int = 5;
     let license = c"Apache-2.0";
@@ -54,6 +54,6 @@ pub(crate) fn load(kind: u32, program: &[Instruction]) -> io::Result<OwnedFd> {
     attributes.0[1] = program.as_ptr() as u64;
     attributes.0[2] = license.as_ptr() as u64;
     let fd = bpf(BPF_PROG_LOAD, &mut attributes)?;
-    // SAFETY: BPF_PROG_LOAD answers with a new descriptor that nobody else owns.
+    // SAFETY: `BPF_PROG_LOAD` returns a new file descriptor with no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }

@@ -1,8 +1,8 @@
-//! Capabilities of a thread (capabilities(7)): their names, sets of them, and the calls that apply a set.
+//! Thread capabilities (capabilities(7)): names, sets, and the system calls that apply them.
 
 use std::{fmt, io};
 
-/// Names by number, as in linux/capability.h.
+/// Capability names, indexed by number as in linux/capability.h.
 const NAMES: [&str; 41] = [
     "CAP_CHOWN",
     "CAP_DAC_OVERRIDE",
@@ -47,23 +47,23 @@ const NAMES: [&str; 41] = [
     "CAP_CHECKPOINT_RESTORE",
 ];
 
-/// One capability.
+/// A Linux capability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Capability(u8);
 
 impl Capability {
-    /// CAP_SYS_ADMIN.
+    /// `CAP_SYS_ADMIN`, which allows mounting and many other administrative operations.
     pub const SYS_ADMIN: Capability = Capability(21);
-    /// CAP_SETPCAP.
+    /// `CAP_SETPCAP`, which allows dropping capabilities from the bounding set.
     pub const SETPCAP: Capability = Capability(8);
 
-    /// The capability with this name, including `CAP_`, in any case.
+    /// Looks up a capability by its case-insensitive name, including the `CAP_` prefix.
     pub fn from_name(name: &str) -> Option<Capability> {
         let index = NAMES.iter().position(|known| known.eq_ignore_ascii_case(name))?;
         u8::try_from(index).ok().map(Capability)
     }
 
-    /// Its name, including `CAP_`.
+    /// Returns the name, including the `CAP_` prefix.
     pub fn name(self) -> &'static str {
         NAMES[usize::from(self.0)]
     }
@@ -83,7 +83,7 @@ impl CapSet {
     /// The empty set.
     pub const EMPTY: CapSet = CapSet(0);
 
-    /// All capabilities that both the kernel and this program know.
+    /// Returns all capabilities known to both the running kernel and this crate.
     pub fn all() -> CapSet {
         let last = crate::pseudo_file::read_to_string("/proc/sys/kernel/cap_last_cap")
             .ok()
@@ -93,7 +93,7 @@ impl CapSet {
         CapSet((1_u64 << (last + 1)) - 1)
     }
 
-    /// The permitted capabilities of the calling thread.
+    /// Returns the calling thread's permitted set.
     pub fn permitted() -> CapSet {
         let permitted = rustix::thread::capabilities(None).map(|sets| sets.permitted.bits());
         permitted.map_or(CapSet::EMPTY, |bits| CapSet(bits & CapSet::all().0))
@@ -104,24 +104,24 @@ impl CapSet {
         self.0 |= 1 << capability.0;
     }
 
-    /// Whether a capability is in the set.
+    /// Returns whether the set contains `capability`.
     pub fn contains(self, capability: Capability) -> bool {
         self.0 & (1 << capability.0) != 0
     }
 
-    /// The capabilities in both sets.
+    /// Returns the capabilities that are in both sets.
     #[must_use]
     pub fn intersection(self, other: CapSet) -> CapSet {
         CapSet(self.0 & other.0)
     }
 
-    /// The capabilities in either set.
+    /// Returns the capabilities that are in either set.
     #[must_use]
     pub fn union(self, other: CapSet) -> CapSet {
         CapSet(self.0 | other.0)
     }
 
-    /// Its members in numerical order.
+    /// Iterates over the capabilities in numerical order.
     pub fn iter(self) -> impl Iterator<Item = Capability> {
         (0..NAMES.len())
             .filter(move |n| self.0 & (1 << n) != 0)
@@ -129,7 +129,7 @@ impl CapSet {
             .map(Capability)
     }
 
-    /// The bit mask, as /proc/PID/status shows it.
+    /// Returns the bit mask, as shown in `/proc/PID/status`.
     pub fn bits(self) -> u64 {
         self.0
     }
@@ -151,17 +151,21 @@ impl fmt::Debug for CapSet {
     }
 }
 
-/// Removes everything that is not in `keep` from the bounding set of the calling thread.
+/// Drops all capabilities except `keep` from the calling thread's bounding set.
+///
+/// # Errors
+///
+/// Fails with `EPERM` without `CAP_SETPCAP`.
 pub fn limit_bounding(keep: CapSet) -> io::Result<()> {
     for number in 0..64_u8 {
         if keep.0 & (1_u64 << number) != 0 {
             continue;
         }
-        // SAFETY: PR_CAPBSET_DROP takes a number and touches no memory of ours.
+        // SAFETY: `PR_CAPBSET_DROP` takes only integer arguments.
         let result = unsafe { libc::prctl(libc::PR_CAPBSET_DROP, libc::c_ulong::from(number), 0, 0, 0) };
         if result != 0 {
             let error = io::Error::last_os_error();
-            // The kernel answers EINVAL for the first number after the end of its list.
+            // `EINVAL` means that `number` is past the kernel's last capability.
             return if error.raw_os_error() == Some(libc::EINVAL) { Ok(()) } else { Err(error) };
         }
     }
@@ -169,6 +173,11 @@ pub fn limit_bounding(keep: CapSet) -> io::Result<()> {
 }
 
 /// Sets the three capability sets of the calling thread (capset(2)).
+///
+/// # Errors
+///
+/// Fails with `EPERM` if the thread would gain a capability that it may not acquire, or if `effective` is not
+/// a subset of `permitted`.
 pub fn set(effective: CapSet, permitted: CapSet, inheritable: CapSet) -> io::Result<()> {
     #[repr(C)]
     struct Header {
@@ -194,9 +203,13 @@ pub fn set(effective: CapSet, permitted: CapSet, inheritable: CapSet) -> io::Res
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Makes the ambient set of the calling thread exactly `wanted`.
+/// Replaces the calling thread's ambient set with `wanted`.
+///
+/// # Errors
+///
+/// Fails with `EPERM` if a capability is not both permitted and inheritable.
 pub fn set_ambient(wanted: CapSet) -> io::Result<()> {
-    // SAFETY: PR_CAP_AMBIENT takes numbers and touches no memory of ours.
+    // SAFETY: `PR_CAP_AMBIENT` takes only integer arguments.
     let result = unsafe { libc::prctl(libc::PR_CAP_AMBIENT, libc::PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0) };
     if result != 0 {
         return Err(io::Error::last_os_error());
@@ -219,9 +232,13 @@ pub fn set_ambient(wanted: CapSet) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether permitted capabilities survive the next change of the user id to a non-zero one.
+/// Sets whether permitted capabilities are kept when switching to a non-root UID (`PR_SET_KEEPCAPS`).
+///
+/// # Errors
+///
+/// Fails with `EPERM` if `SECBIT_KEEP_CAPS_LOCKED` is set.
 pub fn keep_through_setuid(keep: bool) -> io::Result<()> {
-    // SAFETY: PR_SET_KEEPCAPS takes a number and touches no memory of ours.
+    // SAFETY: `PR_SET_KEEPCAPS` takes only integer arguments.
     let result = unsafe { libc::prctl(libc::PR_SET_KEEPCAPS, libc::c_ulong::from(keep), 0, 0, 0) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

@@ -1,8 +1,7 @@
-//! Control groups: finding the hierarchies (v1, v2, or both side by side), and the group of one container in
-//! all of them.
+//! Control groups: hierarchy discovery (v1, v2 or hybrid) and management of a container's cgroup.
 //!
-//! A group is a set of folders, one in each hierarchy. On v1, a process joins fastest if it writes `0` to
-//! `tasks` itself. The kernel then skips the global lock that it takes for other process ids.
+//! A [`Cgroup`] has one directory in each hierarchy. On v1, the fastest way to join is for the process itself
+//! to write `0` to `tasks`, which avoids the global lock that the kernel takes when moving another PID.
 
 mod details;
 mod devices;
@@ -35,17 +34,21 @@ pub use limits::{
 };
 pub use stats::{BlockStats, CpuStats, HugePageStats, MemoryStats, PidsStats, Stats, V1_UNLIMITED};
 
-/// One group in all hierarchies.
+/// A cgroup that spans all mounted hierarchies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cgroup {
     dirs: Vec<CgroupDir>,
 }
 
-/// How long freezing, killing and removing may take.
+/// Timeout for freezing, killing or removing a cgroup.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Cgroup {
-    /// The group at `path` beneath the root of each hierarchy. Creates nothing.
+    /// Returns the cgroup at `path`, relative to the root of each hierarchy, without creating it.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`CgroupError::Path`] if `path` has a `..` component.
     pub fn at(hierarchies: &Hierarchies, path: &str) -> Result<Cgroup, CgroupError> {
         if path.split('/').any(|part| part == "..") {
             return Err(CgroupError::Path(path.to_owned()));
@@ -60,7 +63,11 @@ impl Cgroup {
         Ok(Cgroup { dirs: hierarchies.list.iter().map(dir).collect() })
     }
 
-    /// The group that a process is in.
+    /// Returns the cgroup that contains process `pid`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `/proc/PID/cgroup` cannot be read, for example because the process has exited.
     pub fn of_process(hierarchies: &Hierarchies, pid: i32) -> Result<Cgroup, CgroupError> {
         let file = PathBuf::from(format!("/proc/{pid}/cgroup"));
         let text =
@@ -88,8 +95,12 @@ impl Cgroup {
         Ok(Cgroup { dirs })
     }
 
-    /// The group at a path below this one, for one controller or for all. For the other controllers the group
-    /// stays the same.
+    /// Returns the descendant cgroup at `path`. If `controller` is given, only that controller's directory
+    /// changes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` has a `..` component or the descendant does not exist.
     pub fn below(mut self, controller: Option<&str>, path: &str) -> Result<Cgroup, CgroupError> {
         if path.split('/').any(|part| part == "..") {
             return Err(CgroupError::Path(path.to_owned()));
@@ -102,7 +113,7 @@ impl Cgroup {
                     || name.is_empty() && dir.version == Version::V2
             });
             let below = dir.path.join(relative);
-            // A hierarchy without controllers may lack the group that the others have.
+            // The descendant may be missing in a hierarchy that has no controllers.
             if wanted && !relative.is_empty() && (controller.is_some() || below.is_dir()) {
                 dir.path = below;
             }
@@ -117,7 +128,7 @@ impl Cgroup {
         })
     }
 
-    /// Its folders.
+    /// Returns the cgroup's directory in each hierarchy.
     pub fn dirs(&self) -> &[CgroupDir] {
         &self.dirs
     }
@@ -132,7 +143,12 @@ impl Cgroup {
             .find(|dir| dir.version == Version::V1 && dir.controllers.iter().any(|name| name == controller))
     }
 
-    /// Creates the folder in the unified hierarchy and opens it, so that a process can be cloned into it.
+    /// Creates and opens the v2 directory for use with `CLONE_INTO_CGROUP`. Returns `None` if there is no
+    /// unified hierarchy.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be created or opened.
     pub fn create_unified(&self) -> Result<Option<OwnedFd>, CgroupError> {
         use rustix::fs::{Mode, OFlags};
         let Some(dir) = self.unified() else { return Ok(None) };
@@ -146,17 +162,21 @@ impl Cgroup {
         Ok(Some(fd))
     }
 
-    /// Creates the folders in all hierarchies.
+    /// Creates the cgroup in all hierarchies.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a directory cannot be created or initialized.
     pub fn create(&self) -> Result<(), CgroupError> {
         self.dirs.iter().try_for_each(create_dir)
     }
 
-    /// Whether any of its folders exists.
+    /// Returns whether the cgroup exists in any hierarchy.
     pub fn exists(&self) -> bool {
         self.dirs.iter().any(|dir| dir.path.exists())
     }
 
-    /// Whether there is a process in any of its folders or below.
+    /// Returns whether the cgroup or any descendant contains a process.
     pub fn is_occupied(&self) -> bool {
         let mut pids = Vec::new();
         self.dirs.iter().any(|dir| {
@@ -165,7 +185,11 @@ impl Cgroup {
         })
     }
 
-    /// Moves the calling process (which must have one thread) into the v1 folders.
+    /// Moves the calling process, which must be single-threaded, into the cgroup in all v1 hierarchies.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a `tasks` file cannot be written.
     pub fn join_v1(&self) -> Result<(), CgroupError> {
         let v1 = self.dirs.iter().filter(|dir| dir.version == Version::V1);
         for dir in v1 {
@@ -174,7 +198,11 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Moves the calling process into the unified folder.
+    /// Moves the calling process into the cgroup in the unified hierarchy, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `cgroup.procs` cannot be written.
     pub fn join_unified(&self) -> Result<(), CgroupError> {
         match self.unified() {
             Some(dir) => write(&dir.path.join("cgroup.procs"), "0"),
@@ -182,7 +210,11 @@ impl Cgroup {
         }
     }
 
-    /// Moves another process into the v1 folders.
+    /// Moves process `pid` into the cgroup in all v1 hierarchies.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the process does not exist or `cgroup.procs` cannot be written.
     pub fn add_v1(&self, pid: i32) -> Result<(), CgroupError> {
         let v1 = self.dirs.iter().filter(|dir| dir.version == Version::V1);
         for dir in v1 {
@@ -191,26 +223,41 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Moves another process into all folders.
+    /// Moves process `pid` into the cgroup in all hierarchies.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the process does not exist or `cgroup.procs` cannot be written.
     pub fn add(&self, pid: i32) -> Result<(), CgroupError> {
         self.dirs.iter().try_for_each(|dir| write(&dir.path.join("cgroup.procs"), &pid.to_string()))
     }
 
-    /// The same without the freezer of v1, in which a process could not even be killed while the cgroup is paused.
+    /// Moves process `pid` into the cgroup in all hierarchies except the v1 freezer, where a frozen process
+    /// cannot even be killed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the process does not exist or `cgroup.procs` cannot be written.
     pub fn add_without_freezer(&self, pid: i32) -> Result<(), CgroupError> {
         let freezer = self.v1("freezer").map(|dir| &dir.path);
         let mut others = self.dirs.iter().filter(|dir| Some(&dir.path) != freezer);
         others.try_for_each(|dir| write(&dir.path.join("cgroup.procs"), &pid.to_string()))
     }
 
-    /// Opens the unified folder, so that a process can be cloned into it.
+    /// Opens the v2 directory, if it exists, for use with `CLONE_INTO_CGROUP`.
     pub fn open_unified(&self) -> Option<OwnedFd> {
         use rustix::fs::{Mode, OFlags};
         let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC;
         rustix::fs::open(&self.unified()?.path, flags, Mode::empty()).ok()
     }
 
-    /// Applies limits and device rules. Returns the settings for which this kernel has no file.
+    /// Applies resource limits and device rules. Returns the names of settings that were skipped because the
+    /// kernel does not support them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a required controller is unavailable, a file name is invalid, or the kernel rejects a value
+    /// or the device filter. With `check_before_update`, also fails if memory usage exceeds the new limit.
     pub fn apply(&self, limits: &Limits) -> Result<Vec<String>, CgroupError> {
         self.check_usage(limits)?;
         let legacy = self.dirs.iter().any(|dir| dir.version == Version::V1);
@@ -218,7 +265,7 @@ impl Cgroup {
         let mut settings = limits.v2(&in_force);
         let mut passed_over: Vec<String> = Vec::new();
         if legacy {
-            // In a hybrid layout, the controllers of the unified hierarchy are used there.
+            // In a hybrid layout, use v2 settings for the controllers attached to the unified hierarchy.
             settings.retain(|setting| self.unified_has(&setting.controller));
             let v1 = limits.v1();
             settings.extend(v1.into_iter().filter(|setting| !self.unified_has(&setting.controller)));
@@ -234,9 +281,8 @@ impl Cgroup {
     }
 
     fn put_all(&self, settings: &[Setting], passed_over: &mut Vec<String>) -> Result<(), CgroupError> {
-        // Limits depend on each other: memory may not exceed memory and swap together, and the quota depends
-        // on the period. The right order depends on the present values. So a refused setting is tried again
-        // after the others.
+        // Limits constrain each other: memory must not exceed memory+swap, and the quota depends on the
+        // period. The valid order depends on the current values, so retry rejected settings after the others.
         let mut refused = Vec::new();
         for setting in settings {
             match self.put(setting) {
@@ -254,7 +300,7 @@ impl Cgroup {
         refused.into_iter().try_for_each(|setting| self.put(setting).map(drop))
     }
 
-    /// Refuses a memory limit below the present usage, if the caller wants this check.
+    /// Rejects a memory limit below the current usage if `check_before_update` is set.
     fn check_usage(&self, limits: &Limits) -> Result<(), CgroupError> {
         let Some(limit) = limits.memory.limit.filter(|limit| *limit > 0 && limits.memory.check_before_update)
         else {
@@ -330,7 +376,7 @@ impl Cgroup {
 
     fn put_unified(&self, setting: &Setting) -> Result<(), CgroupError> {
         let (file, _) = setting.choices.first().cloned().unwrap_or_default();
-        // The name must be a file in the folder, not a path.
+        // Reject paths, which could escape the cgroup directory.
         if file.is_empty() || file.contains('/') || file == ".." || file == "." {
             return Err(CgroupError::NotAFile(file));
         }
@@ -344,7 +390,7 @@ impl Cgroup {
         }
     }
 
-    /// Processes in it and in the groups below it.
+    /// Returns the PIDs in the cgroup and its descendants.
     pub fn processes(&self) -> Vec<i32> {
         let dir = ["pids", "memory", "freezer", "devices"].iter().find_map(|name| self.v1(name));
         let Some(dir) = dir.or_else(|| self.unified()).or_else(|| self.dirs.first()) else {
@@ -355,14 +401,22 @@ impl Cgroup {
         pids
     }
 
-    /// Removes the folders and everything below them. It is not an error if they do not exist.
+    /// Removes the cgroup and its descendants. Succeeds if the cgroup does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a directory cannot be removed, for example because it still has processes after 10 seconds.
     pub fn remove(&self) -> Result<(), CgroupError> {
         self.remove_until(Instant::now() + OPERATION_TIMEOUT)
     }
 
-    /// As [`Cgroup::remove`], but kills the processes in the group first.
+    /// Kills all processes in the cgroup and removes it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the processes cannot be killed or a directory cannot be removed.
     pub fn end(&self) -> Result<(), CgroupError> {
-        // Most groups are empty, so the first attempt does not look for processes.
+        // Most cgroups are already empty, so try removal before listing processes.
         self.remove_until(Instant::now()).or_else(|_| self.kill_all().and_then(|()| self.remove()))
     }
 
@@ -380,31 +434,38 @@ impl Cgroup {
         first_error.map_or(Ok(()), Err)
     }
 
-    /// How often the kernel killed a process in the group because of missing memory.
+    /// Returns the number of OOM kills in the cgroup.
     pub fn oom_kills(&self) -> u64 {
         stats::oom_kills(self)
     }
 
-    /// How often the limit of processes made a fork in the group fail.
+    /// Returns the number of forks that failed because of the PID limit.
     pub fn refused_forks(&self) -> u64 {
         stats::refused_forks(self)
     }
 
-    /// A descriptor that becomes readable when the kernel kills a process in the group because of missing
-    /// memory.
+    /// Returns a file descriptor that becomes readable when a process in the cgroup is OOM-killed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the memory controller is unavailable or the notification cannot be registered.
     pub fn oom_watch(&self) -> Result<OwnedFd, CgroupError> {
         stats::oom_watch(self)
     }
 
-    /// The folder in which a controller acts on this group.
+    /// Returns the cgroup's directory and version for `controller`.
     fn dir_of(&self, controller: &str) -> Option<(&Path, Version)> {
         let v1 = self.v1(controller).map(|dir| (dir.path.as_path(), Version::V1));
         let has = |dir: &&CgroupDir| dir.controllers.iter().any(|name| name == controller);
         v1.or_else(|| self.unified().filter(has).map(|dir| (dir.path.as_path(), Version::V2)))
     }
 
-    /// Lets each group above this one protect at least as much memory as its children do together. A group's `memory.low` counts only as
-    /// far as that of its parent goes (cgroup-v2.rst). Does nothing with v1.
+    /// Raises each ancestor's `memory.low` to at least the sum over its children, because a cgroup's
+    /// effective protection is capped by its parent's (cgroup-v2.rst). Does nothing on v1.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an ancestor's `memory.low` cannot be read or written.
     pub fn pass_protection_up(&self) -> Result<(), CgroupError> {
         let Some(dir) = self.unified().filter(|_| self.unified_has("memory")) else { return Ok(()) };
         let low = |group: &Path| {
@@ -423,18 +484,17 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Details that only `events` reports.
+    /// Reads the extended statistics that only the runtime's `events` command reports.
     pub fn details(&self) -> Details {
         details::read(self)
     }
 
-    /// The group's use of resources.
+    /// Reads the cgroup's resource usage.
     pub fn stats(&self) -> Stats {
         stats::read_stats(self)
     }
 
-    /// The content of a v1 controller's file, or of the unified folder's file if no v1 hierarchy has the
-    /// controller.
+    /// Reads `v1_name` if `controller` is mounted as v1, and otherwise `v2_name` from the unified hierarchy.
     fn file(&self, controller: &str, v1_name: &str, v2_name: &str) -> Option<String> {
         match self.v1(controller) {
             Some(dir) => pseudo_file::read_to_string(dir.path.join(v1_name)).ok(),
@@ -452,7 +512,7 @@ impl fmt::Display for Cgroup {
     }
 }
 
-/// The result of a setting.
+/// The result of writing a setting.
 enum Outcome {
     Done,
     NoFile,

@@ -1,11 +1,16 @@
-//! Whether the kernel's clock is synchronised (adjtimex(2)).
+//! System clock synchronization status (adjtimex(2)).
 
-/// `STA_UNSYNC`: the clock is not synchronised.
+/// `STA_UNSYNC`: the clock is not synchronized.
 const UNSYNCHRONISED: i32 = 0x40;
 
-/// Whether a program or the hypervisor (NTP, PTP) synchronises the clock, according to the kernel.
+/// Returns whether the kernel considers the clock synchronized, for example by NTP, PTP or the hypervisor.
+///
+/// # Errors
+///
+/// Fails if adjtimex(2) is blocked, for example by a seccomp filter.
 pub fn is_synchronised() -> std::io::Result<bool> {
-    // SAFETY: an all-zero `timex` is a valid value of that plain C struct; with modes 0 the call only writes into it.
+    // SAFETY: an all-zero `timex` is a valid value of that plain C struct; with modes 0 the call only writes
+    // into it.
     let (state, status) = unsafe {
         let mut timex: libc::timex = std::mem::zeroed();
         (libc::adjtimex(&raw mut timex), timex.status)

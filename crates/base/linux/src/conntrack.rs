@@ -21,24 +21,24 @@ pub struct Tuple {
     pub source: IpAddr,
     /// Destination address.
     pub destination: IpAddr,
-    /// Transport protocol.
+    /// IP protocol number, such as 6 for TCP.
     pub protocol: u8,
-    /// Source port, if the protocol has ports.
+    /// Source port, or 0 if the protocol has no ports.
     pub source_port: u16,
-    /// Destination port.
+    /// Destination port, or 0 if the protocol has no ports.
     pub destination_port: u16,
 }
 
-/// One connection.
+/// A conntrack table entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     /// The direction from the client to the server.
     pub original: Tuple,
     /// The direction from the server to the client.
     pub reply: Tuple,
-    /// Mark of the connection.
+    /// The connection mark (`ct mark`).
     pub mark: u32,
-    /// The reply's tuple as the kernel wrote it.
+    /// The raw reply tuple attribute, used to delete the entry.
     tuple: Vec<u8>,
     id: Vec<u8>,
 }
@@ -82,8 +82,12 @@ fn parse(payload: &[u8]) -> Option<Entry> {
 }
 
 impl Socket {
-    /// Whether there are any connections. Listing them is slow, because the kernel searches those of all
-    /// namespaces.
+    /// Returns whether this namespace has any conntrack entries. This is much faster than listing them, which
+    /// scans the entries of all namespaces.
+    ///
+    /// # Errors
+    ///
+    /// Fails without `CAP_NET_ADMIN` or kernel conntrack support, or on a socket error.
     pub fn has_connections(&mut self) -> Result<bool, Error> {
         let mut message = Message::new(GET_STATISTICS, 0, "count connections");
         message.put(&[0; 4]);
@@ -93,11 +97,15 @@ impl Socket {
             let found = attributes(all).find(|(kind, _)| *kind == ALL_ENTRIES);
             count = found.map(|(_, value)| u32::from_be(read_u32(value)));
         })?;
-        // If the kernel does not say it, there may be some.
+        // If the count is missing, assume that there are entries.
         Ok(count != Some(0))
     }
 
-    /// All connections.
+    /// Lists the conntrack entries in this namespace.
+    ///
+    /// # Errors
+    ///
+    /// Fails without `CAP_NET_ADMIN` or kernel conntrack support, or on a socket error.
     pub fn connections(&mut self) -> Result<Vec<Entry>, Error> {
         let mut message = Message::new(GET, 0, "list connections");
         message.put(&[0; 4]);
@@ -106,15 +114,19 @@ impl Socket {
         Ok(all)
     }
 
-    /// Deletes the connections for which `gone` is true. Returns how many there were. It is not an error if
-    /// one has ended meanwhile.
+    /// Deletes the conntrack entries that match the predicate `gone`, and returns the number of matches.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the entries cannot be listed or the kernel rejects a deletion. Entries that expired in the
+    /// meantime are ignored.
     pub fn delete_connections(&mut self, gone: impl Fn(&Entry) -> bool) -> Result<usize, Error> {
         let mut batch = Vec::new();
         for entry in self.connections()?.into_iter().filter(|entry| gone(entry)) {
             let Tuple { source, destination, .. } = entry.original;
             let mut m = Message::new(DELETE, 0, format!("delete connection {source} → {destination}"));
-            // A client may have used its port again since the listing. That connection usually has the same id
-            // (findings/conntrack-id-repeats.sh), and only the reply's tuple shows that it leads somewhere else.
+            // Delete by reply tuple. A client may have reused its port since the dump; the new connection
+            // usually has the same ID (findings/conntrack-id-repeats.sh) and differs only in its reply tuple.
             m.put(&[family(source), 0, 0, 0]).attr(TUPLE_REPLY | 0x8000, &entry.tuple).attr(ID, &entry.id);
             batch.push(m);
         }

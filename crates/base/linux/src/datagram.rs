@@ -1,5 +1,5 @@
-//! UDP with control messages that no library of ours writes: many datagrams as one packet, and the local address of a socket
-//! that listens on all (udp(7), ip(7), ipv6(7), cmsg(3)).
+//! UDP control messages that our dependencies do not support: segmentation offload (GSO) and source address
+//! selection on wildcard sockets (udp(7), ip(7), ipv6(7), cmsg(3)).
 
 use rustix::net::{AddressFamily, SocketAddrAny};
 use std::ffi::c_int;
@@ -7,7 +7,8 @@ use std::io::{self, IoSlice};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-/// A control message with its data. Its size is `CMSG_SPACE`, because no data here is aligned more strictly than the head.
+/// A control message and its payload. The size equals `CMSG_SPACE` because no payload used here has stricter
+/// alignment than the header.
 #[repr(C)]
 struct Control<T> {
     head: libc::cmsghdr,
@@ -20,7 +21,7 @@ impl<T> Control<T> {
         Self { head: libc::cmsghdr { cmsg_len, cmsg_level: level, cmsg_type: kind }, data }
     }
 
-    /// The head of a message with these bytes and this control message. It points to both.
+    /// Builds a `msghdr` with raw pointers to `bytes` and to this control message.
     fn message(&mut self, bytes: &mut IoSlice<'_>) -> libc::msghdr {
         libc::msghdr {
             msg_name: std::ptr::null_mut(),
@@ -39,16 +40,21 @@ fn count(result: isize) -> io::Result<usize> {
     usize::try_from(result).map_err(|_| io::Error::last_os_error())
 }
 
-/// Datagrams that pass the kernel as one packet, which is cut up as late as possible (`UDP_SEGMENT`).
+/// Datagrams that traverse the kernel as one packet and are segmented as late as possible (`UDP_SEGMENT`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GsoBatch<'a> {
-    /// All of them, one after the other.
+    /// The concatenated datagram payloads.
     pub bytes: &'a [u8],
-    /// The length of each, but the last may be shorter. 0 means that there is only one.
+    /// Segment size in bytes; the last datagram may be shorter. 0 sends a single datagram.
     pub each: u16,
 }
 
-/// Sends trains on a connected socket with one call, and returns how many. An error after the first train is not told.
+/// Sends batches on a connected socket with one non-blocking sendmmsg(2) call, and returns the number sent.
+///
+/// # Errors
+///
+/// Fails if the first batch cannot be sent, for example with `WouldBlock`. A later failure only reduces the
+/// count.
 pub fn send_batches(socket: BorrowedFd<'_>, trains: &[GsoBatch<'_>]) -> io::Result<usize> {
     let part = |train: &GsoBatch<'_>| Control::new(libc::SOL_UDP, libc::UDP_SEGMENT, train.each);
     let mut parts: Vec<_> = trains.iter().map(|train| (part(train), IoSlice::new(train.bytes))).collect();
@@ -57,12 +63,17 @@ pub fn send_batches(socket: BorrowedFd<'_>, trains: &[GsoBatch<'_>]) -> io::Resu
         .map(|(control, bytes)| libc::mmsghdr { msg_hdr: control.message(bytes), msg_len: 0 });
     let mut heads: Vec<_> = heads.collect();
     let length = u32::try_from(heads.len()).unwrap_or(u32::MAX);
-    // SAFETY: there are so many heads, and they point into `parts` and `trains`, which outlive the call and do not move.
+    // SAFETY: `heads` has at least `length` entries. They point into `parts` and `trains`, which outlive the
+    // call and do not move.
     count(unsafe { libc::sendmmsg(socket.as_raw_fd(), heads.as_mut_ptr(), length, libc::MSG_DONTWAIT) }
         as isize)
 }
 
-/// Makes the kernel note for each datagram where it was sent, for [`destination`].
+/// Enables reporting of each datagram's destination address, as required by [`destination`].
+///
+/// # Errors
+///
+/// Fails if `socket` is not an IPv4 or IPv6 socket.
 pub fn enable_pktinfo(socket: BorrowedFd<'_>) -> io::Result<()> {
     let (level, name) = match rustix::net::sockopt::socket_domain(socket)? {
         AddressFamily::INET => (libc::IPPROTO_IP, libc::IP_PKTINFO),
@@ -76,15 +87,20 @@ pub fn enable_pktinfo(socket: BorrowedFd<'_>) -> io::Result<()> {
     .map(drop)
 }
 
-/// The local address from which the next datagram should be answered; `None` if any will do. The datagram stays in the socket.
+/// Peeks at the next datagram and returns the local address to reply from, or `None` if any address will do.
+///
+/// # Errors
+///
+/// Fails with `WouldBlock` if no datagram is queued, or with a pending socket error.
 pub fn destination(socket: BorrowedFd<'_>) -> io::Result<Option<IpAddr>> {
     let (mut control, mut nothing) =
         (Control::new(0, 0, [0; size_of::<libc::in6_pktinfo>()]), IoSlice::new(&[]));
     let mut head = control.message(&mut nothing);
-    // SAFETY: the head points to no room for bytes, and to `control` with its size. Any bytes are valid there.
+    // SAFETY: `head` points to an empty data buffer and to `control`, with its correct size. Any bit pattern
+    // is valid for `control`.
     count(unsafe { libc::recvmsg(socket.as_raw_fd(), &raw mut head, libc::MSG_PEEK | libc::MSG_DONTWAIT) })?;
     let address: Option<IpAddr> = match (control.head.cmsg_level, control.head.cmsg_type, control.data) {
-        // `ipi_spec_dst` follows the number of the interface.
+        // `ipi_spec_dst` follows the interface index.
         (libc::IPPROTO_IP, libc::IP_PKTINFO, [_, _, _, _, a, b, c, d, ..]) => {
             Some(Ipv4Addr::new(a, b, c, d).into())
         }
@@ -96,7 +112,12 @@ pub fn destination(socket: BorrowedFd<'_>) -> io::Result<Option<IpAddr>> {
     Ok(address.filter(|address| !address.to_canonical().is_multicast()))
 }
 
-/// Sends a datagram from one of the addresses of a socket that listens on all. It never waits.
+/// Sends a datagram on a wildcard socket with source address `from`, without blocking. If `from` is `None`,
+/// the kernel picks the address.
+///
+/// # Errors
+///
+/// Fails if the send buffer is full, `from` is not a local address, or `to` is unreachable.
 pub fn send_from(
     socket: BorrowedFd<'_>,
     bytes: &[u8],
@@ -107,10 +128,11 @@ pub fn send_from(
     let send = |head: libc::msghdr| {
         let head =
             libc::msghdr { msg_name: to.as_ptr().cast_mut().cast(), msg_namelen: to.addr_len(), ..head };
-        // SAFETY: the head points to the address, the bytes and a control message. All outlive the call, and are only read.
+        // SAFETY: `head` points to the address, payload and control message, which outlive the call and are
+        // only read.
         count(unsafe { libc::sendmsg(socket.as_raw_fd(), &raw const head, libc::MSG_DONTWAIT) }).map(drop)
     };
-    // With the address 0, the kernel chooses.
+    // The unspecified address lets the kernel choose the source.
     match from.unwrap_or(Ipv4Addr::UNSPECIFIED.into()) {
         IpAddr::V4(from) => {
             let [ipi_spec_dst, ipi_addr] = [from.to_bits().to_be(), 0].map(|s_addr| libc::in_addr { s_addr });

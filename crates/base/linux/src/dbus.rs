@@ -1,9 +1,7 @@
-//! The part of D-Bus that is needed to talk to one service: connect, authenticate, call a method, wait for a
-//! signal.
+//! A minimal blocking D-Bus client: connect, authenticate, call methods and wait for signals.
 //!
-//! This is our own code because a complete client library would be larger than the runtime. The format is
-//! that of the D-Bus Specification 0.43, "Message Protocol" and "Authentication Protocol". There is one
-//! blocking connection with a time limit.
+//! A full client library would be larger than the runtime itself. The wire format follows the D-Bus
+//! Specification 0.43, "Message Protocol" and "Authentication Protocol". All reads and writes have a timeout.
 
 mod message;
 mod value;
@@ -21,54 +19,54 @@ use std::{
 pub use message::{Kind, Message};
 pub use value::Value;
 
-/// A failed exchange.
+/// A D-Bus connection or method call error.
 #[derive(Debug, thiserror::Error)]
 pub enum DbusError {
-    /// The address has an unknown form.
-    #[error("D-Bus address {0:?} is none of unix:path=… and unix:abstract=…")]
+    /// The bus address is malformed or uses an unsupported transport.
+    #[error("invalid D-Bus address {0:?}: expected unix:path=… or unix:abstract=…")]
     Address(String),
     /// The bus cannot be reached, or closed the connection.
-    #[error("talk to the bus at {address}")]
+    #[error("failed to communicate with the bus at {address}")]
     Io {
-        /// Its address.
+        /// The bus address.
         address: String,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// The bus refused this user.
-    #[error("the bus at {address} refuses to authenticate: {answer:?}")]
+    /// The bus rejected authentication.
+    #[error("the bus at {address} rejected authentication: {answer:?}")]
     Refused {
-        /// Its address.
+        /// The bus address.
         address: String,
-        /// Its answer.
+        /// The response to the `AUTH` command.
         answer: String,
     },
     /// The received bytes are not a valid message.
-    #[error("the bus at {address} sent something that is no message: {problem}")]
+    #[error("the bus at {address} sent an invalid message: {problem}")]
     Garbled {
-        /// The address.
+        /// The bus address.
         address: String,
-        /// The problem.
+        /// The reason why the message is invalid.
         problem: &'static str,
     },
-    /// The service answered with an error.
+    /// The service returned an error.
     #[error("{member}: {text}")]
     Remote {
         /// The called method.
         member: String,
         /// Name of the error, such as `org.freedesktop.systemd1.UnitExists`.
         name: String,
-        /// Its message.
+        /// The service's error message.
         text: String,
     },
 }
 
-/// The longest message that is accepted. The specification allows 128 MiB, but the answers here need only a
+/// Maximum accepted message size in bytes. The specification allows 128 MiB, but the replies used here are a
 /// few KiB.
 const MAX_MESSAGE_LEN: usize = 4 << 20;
 
-/// How long an answer may take. systemd itself waits this long for a job.
+/// Timeout for a reply, matching systemd's own job timeout.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A connection to a bus, or directly to a service.
@@ -82,7 +80,12 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects to the first of several addresses that answers, and authenticates as the calling user.
+    /// Connects to the first working address in a semicolon-separated list and authenticates as the effective
+    /// user.
+    ///
+    /// # Errors
+    ///
+    /// Returns the last error if every address is invalid, is unreachable or rejects authentication.
     pub fn open(addresses: &str) -> Result<Connection, DbusError> {
         let mut failure = DbusError::Address(addresses.to_owned());
         for address in addresses.split(';').filter(|address| !address.is_empty()) {
@@ -107,8 +110,7 @@ impl Connection {
     }
 
     fn authenticate(&mut self) -> Result<(), DbusError> {
-        // The mechanism EXTERNAL, with the user id as decimal digits in hexadecimal. The exchange starts with
-        // a zero byte.
+        // The exchange starts with a NUL byte. The EXTERNAL mechanism takes the decimal UID, hex-encoded.
         let uid = rustix::process::geteuid().as_raw().to_string();
         let hex: String = uid.bytes().map(|byte| format!("{byte:02x}")).collect();
         self.write(format!("\0AUTH EXTERNAL {hex}\r\n").as_bytes())?;
@@ -125,14 +127,23 @@ impl Connection {
         self.write(b"BEGIN\r\n")
     }
 
-    /// Registers with the bus, which must be the first call on every connection to one. Returns the name that
-    /// the bus assigned.
+    /// Registers with the bus and returns the assigned unique name. This must be the first call on a bus
+    /// connection.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Connection::call`], for example if the connection is already registered.
     pub fn hello(&mut self) -> Result<String, DbusError> {
         let answer = self.call(&Message::bus_call("Hello"))?;
         Ok(answer.first().and_then(Value::as_str).unwrap_or_default().to_owned())
     }
 
-    /// Calls a method and waits for the answer.
+    /// Calls a method and returns the body of the reply.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`DbusError::Remote`] for an error reply. Also fails if the connection breaks or times out, or
+    /// a message is malformed.
     pub fn call(&mut self, call: &Message) -> Result<Vec<Value>, DbusError> {
         let serial = self.send(call)?;
         loop {
@@ -152,7 +163,11 @@ impl Connection {
         }
     }
 
-    /// The next message that is not an answer to a call.
+    /// Waits for the next message that [`Connection::call`] has not consumed, such as a signal.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the connection breaks or times out, or the message is malformed.
     pub fn next_message(&mut self) -> Result<Message, DbusError> {
         match self.waiting.pop_front() {
             Some(message) => Ok(message),
@@ -160,7 +175,11 @@ impl Connection {
         }
     }
 
-    /// Sends a message. Returns its serial number.
+    /// Sends a message and returns its serial number.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the connection is closed or the write times out.
     pub fn send(&mut self, message: &Message) -> Result<u32, DbusError> {
         self.serial += 1;
         let bytes = message.encode(self.serial);
@@ -172,15 +191,15 @@ impl Connection {
         let mut head = [0_u8; 16];
         self.read(&mut head)?;
         let garbled = |problem| DbusError::Garbled { address: self.address.clone(), problem };
-        let length = message::length(&head).ok_or_else(|| garbled("its head"))?;
+        let length = message::length(&head).ok_or_else(|| garbled("malformed header"))?;
         if length > MAX_MESSAGE_LEN {
-            return Err(garbled("it is too long"));
+            return Err(garbled("size limit exceeded"));
         }
         let mut bytes = head.to_vec();
         bytes.resize(length, 0);
         self.read(&mut bytes[16..])?;
         Message::decode(&bytes)
-            .ok_or_else(|| DbusError::Garbled { address: self.address.clone(), problem: "its fields" })
+            .ok_or_else(|| DbusError::Garbled { address: self.address.clone(), problem: "malformed fields" })
     }
 
     fn read(&mut self, bytes: &mut [u8]) -> Result<(), DbusError> {
@@ -194,7 +213,7 @@ impl Connection {
     }
 }
 
-/// Parses `unix:path=/x` or `unix:abstract=x`. Other keys do not matter. Bytes are escaped as %XX.
+/// Parses `unix:path=/x` or `unix:abstract=x`, decoding `%XX` escapes and ignoring other keys.
 fn parse_address(address: &str) -> Option<io::Result<SocketAddr>> {
     let keys = address.strip_prefix("unix:")?;
     keys.split(',').find_map(|pair| match pair.split_once('=')? {

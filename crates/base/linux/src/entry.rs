@@ -1,32 +1,30 @@
-//! The first instructions of a static executable, which run before its C library: they start the executable
-//! again from a read-only mount.
+//! An entry point that re-executes a static executable from a read-only mount before libc is initialized.
 //!
-//! A program that starts processes in containers must not be writable through them (CVE-2019-5736). To
-//! prevent that, it executes itself from a clone of its mount. If it did so later, the C library would
-//! already be set up, and would be set up again. That is slow, because a static glibc executes `cpuid` 68
-//! times, which takes 0.6 ms under a hypervisor. So [`read_only_entry`](crate::read_only_entry) does it
-//! first.
+//! An executable that starts processes in containers must not be writable through those processes
+//! (CVE-2019-5736), so it re-executes itself from a read-only clone of its mount. Doing that in `main` would
+//! initialize libc twice, which is slow: static glibc executes `cpuid` 68 times, taking 0.6 ms under a
+//! hypervisor. [`read_only_entry`](crate::read_only_entry) does it before `_start` instead.
 //!
-//! At that point nothing is relocated, and there is no thread-local storage. So the code here calls nothing
-//! outside of this file, not even the function that the compiler calls for a copy, and reads no pointer from
-//! static memory. Cases that it cannot handle are left to the program, which checks again.
+//! At that point, relocations have not been applied and there is no thread-local storage. This code must
+//! therefore not call anything outside this file, including compiler-generated `memcpy`, or read pointers
+//! from static memory. Unhandled cases fall through to the main program, which repeats the check.
 
 #[cfg(target_arch = "x86_64")]
 pub use x86_64::from_read_only_mount;
 
-/// Defines the symbol `gantry_entry` for the linker's option `-e`. The kernel starts it instead of `_start`.
+/// Defines the `gantry_entry` symbol, to be used instead of `_start` through the linker's `-e` option.
 ///
-/// The words, each terminated by a zero byte, are the commands that need the protection. They are searched
-/// among all arguments: an argument that only looks like a command costs an unnecessary exec. If the first
-/// argument is `init`, nothing is done, because that command runs inside an image. On other processors, and
-/// in a dynamic executable, this macro defines nothing.
+/// `$words` lists the subcommands that need protection, each NUL-terminated. They are matched against all
+/// arguments; a false positive only costs an extra exec. Nothing happens if the first argument is `init`,
+/// because that subcommand runs inside an image. The macro defines nothing unless the target is a static
+/// x86-64 executable.
 #[macro_export]
 macro_rules! read_only_entry {
     ($words:expr) => {
         #[cfg(all(target_arch = "x86_64", target_feature = "crt-static"))]
         mod gantry_entry {
-            // The stack pointer is the one from the kernel (System V ABI for x86-64, 3.4.1), aligned to 16
-            // bytes. `_start` needs rdx.
+            // The kernel provides a 16-byte aligned stack pointer (System V ABI for x86-64, 3.4.1). Preserve
+            // rdx, which `_start` needs.
             ::std::arch::global_asm!(
                 ".globl gantry_entry",
                 "gantry_entry:",
@@ -41,7 +39,7 @@ macro_rules! read_only_entry {
             );
 
             unsafe extern "C" fn begin(stack: *const *const u8) {
-                // SAFETY: the stack is still as the kernel made it.
+                // SAFETY: `stack` is the unmodified initial process stack.
                 unsafe { $crate::entry::from_read_only_mount(stack, $words.as_ptr()) }
             }
         }
@@ -50,11 +48,11 @@ macro_rules! read_only_entry {
 
 #[cfg(target_arch = "x86_64")]
 mod x86_64 {
-    //! The code itself, which is specific to one processor.
+    //! The x86-64 implementation.
 
     use std::arch::asm;
 
-    // Numbers of asm/unistd_64.h.
+    // System call numbers from asm/unistd_64.h.
     const CLOSE: usize = 3;
     const STATFS: usize = 137;
     const FSTATFS: usize = 138;
@@ -62,20 +60,21 @@ mod x86_64 {
     const OPEN_TREE: usize = 428;
     const MOUNT_SETATTR: usize = 442;
 
-    // Of linux/mount.h, linux/magic.h and linux/statfs.h.
+    // Constants from linux/mount.h, linux/magic.h and linux/statfs.h.
     const OPEN_TREE_CLONE: usize = 1;
     const MOUNT_ATTR_RDONLY: u64 = 1;
     const PROC_SUPER_MAGIC: u64 = 0x9fa0;
     /// `f_flags` is valid.
     const ST_VALID: u64 = 0x20;
 
-    /// Starts this executable again from a read-only mount, if that is wanted and possible.
+    /// Re-executes this executable from a read-only mount if an argument is listed in `words`. Returns if
+    /// that is unnecessary or fails.
     ///
     /// # Safety
     ///
-    /// `stack` must be that of a process that has just been started: the number of arguments, the arguments,
-    /// a null pointer, the environment, a null pointer. `words` must be strings that end in a zero byte, then
-    /// another zero byte.
+    /// `stack` must point to the initial process stack: `argc`, the arguments, a null pointer, the
+    /// environment and another null pointer. `words` must point to NUL-terminated strings followed by an
+    /// extra NUL byte.
     #[inline(always)]
     pub unsafe fn from_read_only_mount(stack: *const *const u8, words: *const u8) {
         // SAFETY: the caller guarantees the layout of the stack. The buffers are larger than the data that
@@ -88,7 +87,8 @@ mod x86_64 {
                 return;
             }
             let (own, empty) = (c"/proc/self/exe".as_ptr() as usize, c"".as_ptr() as usize);
-            // Only the kernel's own link leads to the running file. With any other link this might never end.
+            // Only the real procfs link is guaranteed to refer to the running executable. Any other symlink
+            // could cause an exec loop.
             if !is_proc(c"/proc/self/".as_ptr() as usize) || is_read_only(STATFS, own) {
                 return;
             }
@@ -102,8 +102,8 @@ mod x86_64 {
             let attributes = [MOUNT_ATTR_RDONLY, 0, 0, 0];
             let (at, size) = (&raw const attributes as usize, size_of::<[u64; 4]>());
             let set = call(MOUNT_SETATTR, mount, empty, libc::AT_EMPTY_PATH as usize, at, size);
-            // This checks that the mount is really read-only. The next run then finds the same and continues,
-            // so there is no loop.
+            // Verify that the mount is read-only, so that the new process passes the check above and does not
+            // loop.
             if set == 0 && is_read_only(FSTATFS, mount) {
                 let (arguments, environment) = (arguments as usize, environment as usize);
                 call(EXECVEAT, mount, empty, arguments, environment, libc::AT_EMPTY_PATH as usize);
@@ -112,7 +112,7 @@ mod x86_64 {
         }
     }
 
-    /// Whether one of the arguments is one of the words.
+    /// Returns whether any argument is listed in `words`.
     #[inline(always)]
     unsafe fn is_wanted(arguments: *const *const u8, count: usize, words: *const u8) -> bool {
         // SAFETY: as for [`from_read_only_mount`].
@@ -139,7 +139,7 @@ mod x86_64 {
         }
     }
 
-    /// Whether two zero-terminated strings are equal.
+    /// Returns whether two NUL-terminated strings are equal.
     #[inline(always)]
     unsafe fn is_same(left: *const u8, right: *const u8) -> bool {
         let mut at = 0_usize;
@@ -158,8 +158,8 @@ mod x86_64 {
         }
     }
 
-    /// Whether a file is on a read-only mount. The file is given as `STATFS` with a path, or `FSTATFS` with a
-    /// descriptor.
+    /// Returns whether `file` is on a read-only mount. `number` is `STATFS` for a path or `FSTATFS` for a
+    /// file descriptor.
     #[inline(always)]
     unsafe fn is_read_only(number: usize, file: usize) -> bool {
         let wanted = libc::ST_RDONLY | ST_VALID;
@@ -167,14 +167,14 @@ mod x86_64 {
         unsafe { statfs_word(number, file, 10) & wanted == wanted }
     }
 
-    /// Whether a path leads into a proc file system.
+    /// Returns whether `path` is on procfs.
     #[inline(always)]
     unsafe fn is_proc(path: usize) -> bool {
         // SAFETY: f_type is the first word.
         unsafe { statfs_word(STATFS, path, 0) == PROC_SUPER_MAGIC }
     }
 
-    /// A word of struct statfs, or 0 if the call fails. The structure has 15 words on x86-64.
+    /// Returns one of the 15 64-bit words of `struct statfs`, or 0 if the call fails.
     #[inline(always)]
     unsafe fn statfs_word(number: usize, file: usize, word: usize) -> u64 {
         let mut stat = std::mem::MaybeUninit::<[u64; 16]>::uninit();
@@ -183,7 +183,7 @@ mod x86_64 {
         unsafe { if call(number, file, at, 0, 0, 0) == 0 { *((at + 8 * word) as *const u64) } else { 0 } }
     }
 
-    /// A system call.
+    /// Makes a raw system call.
     #[inline(always)]
     unsafe fn call(number: usize, a: usize, b: usize, c: usize, d: usize, e: usize) -> isize {
         let result: isize;

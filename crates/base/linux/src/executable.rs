@@ -1,5 +1,5 @@
-//! An executable that cannot be modified through the process that runs it: a sealed copy in memory. It is for
-//! users who may not mount.
+//! Sealed in-memory copies of executables, which cannot be modified through the running process. Used when
+//! the caller lacks the privileges for a read-only mount.
 
 use std::{
     io::{self, Seek},
@@ -9,15 +9,19 @@ use std::{
 
 use rustix::fs::{MemfdFlags, Mode, OFlags, SealFlags};
 
-/// Forbids all changes, including changes of the seals.
+/// Seals that prevent all modification, including of the seals themselves.
 const SEALED: SealFlags =
     SealFlags::WRITE.union(SealFlags::GROW).union(SealFlags::SHRINK).union(SealFlags::SEAL);
 
-/// Copies an executable to a memory file that nobody can write to (memfd_create(2)).
+/// Copies an executable into a sealed, immutable memfd (memfd_create(2)).
+///
+/// # Errors
+///
+/// Fails if `path` cannot be read or the memfd cannot be created, written or sealed.
 pub fn sealed_copy(path: &Path) -> io::Result<OwnedFd> {
     let mut original = std::fs::File::open(path)?;
-    // Without MFD_EXEC, the setting vm.memfd_noexec decides whether the copy can be executed. Older kernels
-    // do not know the flag.
+    // Without `MFD_EXEC`, `vm.memfd_noexec` determines whether the copy is executable. Older kernels reject
+    // the flag.
     let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
     let memory = match rustix::fs::memfd_create("executable", flags | MemfdFlags::EXEC) {
         Err(rustix::io::Errno::INVAL) => rustix::fs::memfd_create("executable", flags)?,
@@ -30,12 +34,16 @@ pub fn sealed_copy(path: &Path) -> io::Result<OwnedFd> {
     Ok(memory.into())
 }
 
-/// Whether a file is such a copy.
+/// Returns whether `path` is a memfd with the seals that [`sealed_copy`] sets.
+///
+/// # Errors
+///
+/// Fails if the file cannot be opened or its seals cannot be queried.
 pub fn is_sealed(path: &Path) -> io::Result<bool> {
     let file = rustix::fs::open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
     match rustix::fs::fcntl_get_seals(file.as_fd()) {
         Ok(seals) => Ok(seals.contains(SEALED)),
-        // This is not a memory file.
+        // The file is not a memfd.
         Err(rustix::io::Errno::INVAL) => Ok(false),
         Err(error) => Err(error.into()),
     }

@@ -1,20 +1,28 @@
-//! Replaces files atomically, and writes them out early.
+//! Atomic file replacement and early writeback.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::Path;
 
-/// Writes beside the file, and renames: a full disk costs nothing that was there.
+/// Atomically replaces a file by writing a temporary sibling and renaming it. Does not sync.
+///
+/// # Errors
+///
+/// Fails if the write or rename fails, for example on a full disk. The original file is left intact.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let fresh = path.with_extension("new");
     std::fs::write(&fresh, bytes).and_then(|()| std::fs::rename(&fresh, path)).inspect_err(|_| {
-        // It may not even exist.
+        // The temporary file may not have been created.
         let _ = std::fs::remove_file(&fresh);
     })
 }
 
-/// Starts to write a file's dirty pages to the disk (sync_file_range(2)). This makes nothing durable, but shortens a
-/// later sync.
+/// Starts writeback of a file's dirty pages (sync_file_range(2)). This provides no durability, but speeds up
+/// a later sync.
+///
+/// # Errors
+///
+/// Fails on an I/O error, or if `file` is a pipe or socket.
 pub fn start_writeback(file: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: the descriptor is open during the borrow, and the call takes no pointer.
     let result = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };

@@ -1,4 +1,4 @@
-//! Exclusive locks on files (flock(2)), so that only one process at a time works in a folder.
+//! Exclusive file locks (flock(2)), used to restrict a directory to one process at a time.
 
 use rustix::fd::AsFd;
 use rustix::fs::FlockOperation;
@@ -6,12 +6,16 @@ use rustix::io::Errno;
 use std::io;
 use std::time::{Duration, Instant};
 
-/// If a process was killed while it started another one, its locks remain until the new process calls
-/// exec(3). A lock that is held for longer than this belongs to a live process.
+/// How long to wait for a contended lock. If a process is killed while spawning a child, the child holds its
+/// locks until exec(3). A lock held for longer than this belongs to a live process.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Takes the lock, which ends with the last descriptor of this open file. Returns false if another process
-/// keeps it.
+/// Acquires an exclusive lock, which lasts until all duplicates of the file descriptor are closed. Returns
+/// `false` if another process still holds it after 2 seconds.
+///
+/// # Errors
+///
+/// Fails if flock(2) fails for a reason other than contention, such as `ENOLCK`.
 pub fn take(file: impl AsFd) -> io::Result<bool> {
     let start = Instant::now();
     loop {

@@ -1,32 +1,32 @@
-//! Facts about this machine: kernel, memory, disks and addresses.
+//! Host information: kernel, memory, disks and addresses.
 
 use crate::netlink::Socket;
 use std::net::IpAddr;
 use std::path::Path;
 
-/// Facts that do not change while the daemon runs.
+/// Host properties that do not change while the daemon runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
-    /// Host name.
+    /// The hostname, as in `uname -n`.
     pub hostname: String,
-    /// Version of the kernel.
+    /// The kernel release, as in `uname -r`.
     pub kernel: String,
     /// Architecture, such as `x86_64`.
     pub machine: String,
-    /// Name of the distribution.
+    /// The distribution's `PRETTY_NAME` from os-release(5), or `Linux` if unknown.
     pub distribution: String,
-    /// Version of the distribution.
+    /// The distribution's `VERSION_ID`, or empty if unknown.
     pub distribution_version: String,
-    /// Number of processors.
+    /// Number of CPUs available to this process.
     pub cpus: usize,
-    /// Memory in bytes.
+    /// Total memory in bytes.
     pub memory: u64,
-    /// Version of the control groups: 1 or 2.
+    /// The cgroup version: 2 on a pure v2 host, otherwise 1.
     pub cgroup_version: u8,
 }
 
 impl Host {
-    /// Reads the facts from the system.
+    /// Reads the properties of the current host.
     pub fn observe() -> Self {
         let uname = rustix::system::uname();
         let text = |part: &std::ffi::CStr| part.to_string_lossy().into_owned();
@@ -45,7 +45,7 @@ impl Host {
         }
     }
 
-    /// The architecture in Go's words: `amd64`, `arm64`.
+    /// Returns the architecture as a `GOARCH` value, such as `amd64` or `arm64`.
     pub fn go_arch(&self) -> &str {
         match self.machine.as_str() {
             "x86_64" => "amd64",
@@ -57,64 +57,64 @@ impl Host {
     }
 }
 
-/// The value of a field in os-release(5).
+/// Returns the value of an os-release(5) field.
 fn os_release(text: &str, name: &str) -> Option<String> {
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='))?;
     Some(line.trim().trim_matches(['"', '\'']).to_owned())
 }
 
-/// `MemTotal` of /proc/meminfo in bytes.
+/// Parses `MemTotal` from `/proc/meminfo` and returns it in bytes.
 fn memory(text: &str) -> u64 {
     let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
     kib.unwrap_or(0).saturating_mul(1024)
 }
 
-/// A file system, in bytes.
+/// The capacity and free space of a filesystem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Disk {
-    /// Its size.
+    /// Total size in bytes.
     pub size: u64,
-    /// What the daemon can still use of it.
+    /// Available space in bytes, excluding reserved blocks.
     pub free: u64,
 }
 
 impl Disk {
-    /// The one with this path; `None` if the kernel doesn't tell.
+    /// Measures the filesystem that contains `path`. Returns `None` if statvfs(3) fails.
     pub fn for_path(path: &Path) -> Option<Disk> {
         let disk = rustix::fs::statvfs(path).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         Some(Disk { size: bytes(disk.f_blocks), free: bytes(disk.f_bavail) })
     }
 
-    /// The same as df(1) counts it, without blocks that are reserved. A disk that runs out of inodes first is as full as
-    /// these are.
+    /// Measures the filesystem as df(1) does, excluding reserved blocks from the size. If inodes are scarcer
+    /// than blocks, `free` reflects the fraction of free inodes instead.
     pub fn usable(path: &Path) -> Option<Disk> {
         let disk = rustix::fs::statvfs(path).ok()?;
         let size = (disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail).saturating_mul(disk.f_frsize);
-        // btrfs counts no inodes.
+        // btrfs reports zero total inodes.
         let by_inodes = (u128::from(size) * u128::from(disk.f_favail)).checked_div(disk.f_files.into());
         let by_inodes = by_inodes.and_then(|free| u64::try_from(free).ok()).unwrap_or(size);
         Some(Disk { size, free: disk.f_bavail.saturating_mul(disk.f_frsize).min(by_inodes) })
     }
 
-    /// What is not free.
+    /// Returns the used space in bytes.
     pub fn used(&self) -> u64 {
         self.size.saturating_sub(self.free)
     }
 
-    /// So many percent of its size.
+    /// Returns the given percentage of the total size, in bytes.
     pub fn share(&self, percent: u64) -> u64 {
         self.size / 100 * percent
     }
 
-    /// Free space in percent.
+    /// Returns the free space as a percentage of the total size.
     pub fn free_percent(&self) -> u64 {
         self.free.saturating_mul(100) / self.size.max(1)
     }
 }
 
-/// Number of open descriptors and threads of this process.
+/// Returns this process's counts of open file descriptors and of threads, each -1 if unavailable.
 pub fn own_use() -> (i64, i64) {
     let count = |path: &str| {
         std::fs::read_dir(path).map_or(-1, |entries| i64::try_from(entries.count()).unwrap_or(-1))
@@ -122,12 +122,12 @@ pub fn own_use() -> (i64, i64) {
     (count("/proc/self/fd"), count("/proc/self/task"))
 }
 
-/// Whether packets are forwarded between interfaces.
+/// Returns whether IPv4 forwarding is enabled.
 pub fn forwarding() -> bool {
     std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward").is_ok_and(|text| text.trim() == "1")
 }
 
-/// Whether a controller exists, in v1 or v2.
+/// Returns whether a cgroup controller is available, on either v1 or v2.
 pub fn has_controller(name: &str) -> bool {
     let v1 = std::fs::read_to_string("/proc/cgroups").unwrap_or_default();
     let in_v1 = v1.lines().any(|line| {
@@ -138,7 +138,7 @@ pub fn has_controller(name: &str) -> bool {
     in_v1 || v2.split_whitespace().any(|word| word == name)
 }
 
-/// The first IPv4 address of an interface of this node. If it has none, the first address of any family.
+/// Returns an interface's first IPv4 address, falling back to its first address of any family.
 pub fn interface_address(name: &str) -> Option<IpAddr> {
     let mut socket = Socket::route().ok()?;
     let link = socket.links().ok()?.into_iter().find(|link| link.name == name)?;

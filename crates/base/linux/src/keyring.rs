@@ -3,7 +3,7 @@
 
 use std::{ffi::CStr, io};
 
-/// Numbers of linux/keyctl.h.
+/// Commands from linux/keyctl.h.
 const JOIN_SESSION_KEYRING: libc::c_int = 1;
 const SETPERM: libc::c_int = 5;
 
@@ -11,19 +11,24 @@ const SETPERM: libc::c_int = 5;
 /// its user.
 const DEFAULT_PERMISSIONS: u32 = 0x3f13_0000;
 
-/// Who else may find a keyring, so that a later process of the container can join it by name.
+/// The users who may search a keyring, which lets later container processes join it by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SearchableBy {
     /// Only the same user.
     User,
-    /// Everybody. In a user namespace, the later process starts as another user.
+    /// All users. Needed with a user namespace, where later processes start as a different user.
     Others,
 }
 
-/// Joins the session keyring with this name, or creates it. It is not an error if the kernel does not support
-/// keys.
+/// Joins the session keyring `name`, creating it if necessary. Does nothing if the kernel lacks keyring
+/// support.
+///
+/// # Errors
+///
+/// Fails if the keyring cannot be joined, for example because the key quota is exceeded, or its permissions
+/// cannot be set.
 pub fn join_session(name: &CStr, finder: SearchableBy) -> io::Result<()> {
-    // SAFETY: the name is terminated and lives through the call; the other arguments are numbers.
+    // SAFETY: `name` is NUL-terminated and outlives the call; the other arguments are integers.
     let key = unsafe { libc::syscall(libc::SYS_keyctl, JOIN_SESSION_KEYRING, name.as_ptr()) };
     if key < 0 {
         let error = io::Error::last_os_error();
@@ -31,11 +36,11 @@ pub fn join_session(name: &CStr, finder: SearchableBy) -> io::Result<()> {
     }
     // KEY_USR_SEARCH and KEY_OTH_SEARCH.
     let search = if finder == SearchableBy::User { 0x0008_0000 } else { 0x0000_0008 };
-    // SAFETY: KEYCTL_SETPERM takes only numbers.
+    // SAFETY: `KEYCTL_SETPERM` takes only integer arguments.
     let result = unsafe { libc::syscall(libc::SYS_keyctl, SETPERM, key, DEFAULT_PERMISSIONS | search) };
     match (result, io::Error::last_os_error()) {
         (0, _) => Ok(()),
-        // Another process of the container has already created it with the same permissions.
+        // Another process in the container already created the keyring with the same permissions.
         (_, error) if error.raw_os_error() == Some(libc::EACCES) => Ok(()),
         (_, error) => Err(error),
     }

@@ -1,7 +1,25 @@
-//! The kernel without policy: safe wrappers of system calls and of the kernel's files, and owned types that
-//! undo their effect when dropped.
+//! Safe, policy-free wrappers for Linux system calls and kernel interfaces.
 //!
-//! This is the only crate with `unsafe`.
+//! This is the only crate that contains `unsafe` code. Types that own a kernel resource release it when
+//! dropped. Most functions return the kernel's `errno` as a [`std::io::Error`].
+//!
+//! - Processes: [`process`], [`entry`], [`executable`], [`signal`], [`terminal`], [`trace`]
+//! - Isolation: [`namespace`], [`userns`], [`user`], [`capability`], [`seccomp`], [`keyring`]
+//! - Resource control: [`cgroup`], [`rlimit`], [`scheduling`], [`quota`]
+//! - Filesystems: [`mount`], [`root`], [`mod@file`], [`file_lock`], [`pseudo_file`]
+//! - Networking: [`netns`], [`netlink`], [`nft`], [`nfqueue`], [`conntrack`], [`socket`], [`datagram`]
+//! - Host: [`host`], [`clock`], [`sysctl`], [`dbus`]
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_linux::capability::{CapSet, Capability};
+//!
+//! let names = ["CAP_CHOWN", "CAP_KILL"];
+//! let set: CapSet = names.into_iter().filter_map(Capability::from_name).collect();
+//! assert_eq!(set.bits(), 0x21);
+//! assert!(!set.contains(Capability::SYS_ADMIN));
+//! ```
 
 mod bpf;
 pub mod capability;

@@ -1,8 +1,8 @@
-//! Mounts by descriptor: they are created detached, changed while nobody can see them, and attached to a
-//! place that was opened before.
+//! The file descriptor-based mount API. Mounts are created detached, configured while they are invisible, and
+//! attached to an already opened target.
 //!
-//! No path is resolved twice, so nothing that a container changes between two steps can redirect a mount
-//! (CVE-2021-30465, CVE-2025-31133).
+//! No path is resolved twice, so a container cannot redirect a mount by changing the filesystem between two
+//! steps (CVE-2021-30465, CVE-2025-31133).
 
 mod overlay;
 mod point;
@@ -29,75 +29,75 @@ use rustix::mount::{
 /// A mount operation that failed.
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {
-    /// The file system could not be created.
-    #[error("mount {kind}{detail}")]
+    /// The filesystem could not be created or reconfigured.
+    #[error("failed to mount {kind}{detail}")]
     Create {
-        /// Type of the file system, and its source.
+        /// The filesystem type, or the mount's name when reconfiguring.
         kind: String,
-        /// The kernel's message, in addition to the error number.
+        /// The kernel's error messages, each prefixed with `: `. May be empty.
         detail: String,
-        /// The kernel's answer.
+        /// The underlying system call error.
         #[source]
         source: io::Error,
     },
-    /// An option was refused.
-    #[error("mount {kind} with option {option}{detail}")]
+    /// The filesystem rejected a mount option.
+    #[error("failed to mount {kind} with option {option}{detail}")]
     Option {
-        /// Type of the file system.
+        /// The filesystem type.
         kind: String,
-        /// The option.
+        /// The rejected option, as `key` or `key=value`.
         option: String,
-        /// The kernel's message, in addition to the error number.
+        /// The kernel's error messages, each prefixed with `: `. May be empty.
         detail: String,
-        /// The kernel's answer.
+        /// The underlying system call error.
         #[source]
         source: io::Error,
     },
-    /// A tree could not be cloned.
-    #[error("bind {path}")]
+    /// The source of a bind mount could not be opened or cloned.
+    #[error("failed to bind {path}")]
     Bind {
-        /// The tree.
+        /// The source path.
         path: PathBuf,
-        /// The kernel's answer.
+        /// The underlying system call error.
         #[source]
         source: io::Error,
     },
     /// The attributes could not be changed.
-    #[error("change mount attributes")]
+    #[error("failed to change mount attributes")]
     Attributes(#[source] io::Error),
     /// A detached mount could not be attached.
-    #[error("attach mount")]
+    #[error("failed to attach mount")]
     Attach(#[source] io::Error),
-    /// The root could not be changed.
-    #[error("{operation}")]
+    /// Changing the root directory or mount namespace failed.
+    #[error("failed to {operation}")]
     Root {
         /// The failed step.
         operation: &'static str,
-        /// The kernel's answer.
+        /// The underlying system call error.
         #[source]
         source: io::Error,
     },
 }
 
-/// Whether an operation includes the mounts below.
+/// Whether an operation applies to submounts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {
     /// This mount only.
     This,
-    /// This mount and everything that is mounted below.
+    /// This mount and all of its submounts.
     Recursive,
 }
 
-/// How mounts and unmounts propagate between copies of a tree.
+/// A mount's propagation type (mount_namespaces(7)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Propagation {
-    /// In no direction.
+    /// Mount events do not propagate.
     Private,
-    /// From the original to the copy.
+    /// Mount events propagate from the master to this mount only.
     Slave,
-    /// In both directions.
+    /// Mount events propagate in both directions.
     Shared,
-    /// In no direction, and the mount cannot be bound elsewhere.
+    /// Private, and cannot be the source of a bind mount.
     Unbindable,
 }
 
@@ -112,25 +112,25 @@ impl Propagation {
     }
 }
 
-/// Numbers of mount_setattr(2).
+/// The `MOUNT_ATTR_*` flags of mount_setattr(2).
 pub mod attr {
-    /// Read-only.
+    /// Mount read-only.
     pub const RDONLY: u64 = 0x01;
-    /// Ignore set-user-id bits.
+    /// Ignore set-user-ID and set-group-ID bits.
     pub const NOSUID: u64 = 0x02;
-    /// Ignore device nodes.
+    /// Deny access to device nodes.
     pub const NODEV: u64 = 0x04;
     /// Do not execute programs.
     pub const NOEXEC: u64 = 0x08;
     /// Mask of the access time modes.
     pub const ATIME: u64 = 0x70;
-    /// Never change access times.
+    /// Never update access times.
     pub const NOATIME: u64 = 0x10;
-    /// Always change access times.
+    /// Always update access times.
     pub const STRICTATIME: u64 = 0x20;
-    /// Never change access times of folders.
+    /// Never update directory access times.
     pub const NODIRATIME: u64 = 0x80;
-    /// Map ids with a user namespace.
+    /// Create an ID-mapped mount from a user namespace.
     pub const IDMAP: u64 = 0x0010_0000;
     /// Do not follow symbolic links.
     pub const NOSYMFOLLOW: u64 = 0x0020_0000;
@@ -143,7 +143,7 @@ pub struct Attributes {
     pub set: u64,
     /// The attributes to clear, see [`attr`].
     pub clear: u64,
-    /// The new propagation.
+    /// The new propagation type, or `None` to keep the current one.
     pub propagation: Option<Propagation>,
 }
 
@@ -158,7 +158,7 @@ impl Attributes {
         Attributes { propagation: Some(propagation), ..Attributes::default() }
     }
 
-    /// Whether nothing changes.
+    /// Returns whether applying these attributes would change nothing.
     pub fn is_empty(&self) -> bool {
         *self == Attributes::default()
     }
@@ -210,13 +210,21 @@ fn mount_setattr(
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Changes the attributes of the mount behind a descriptor (mount_setattr(2)).
+/// Changes the attributes of the mount that `fd` refers to (mount_setattr(2)).
+///
+/// # Errors
+///
+/// Fails if `fd` is not a mount root, an attribute is invalid or locked, or the caller lacks `CAP_SYS_ADMIN`.
 pub fn set_attributes(fd: BorrowedFd<'_>, depth: Depth, attributes: Attributes) -> io::Result<()> {
     mount_setattr(fd, depth, attributes, None)
 }
 
-/// Changes the parameters of the file system instance behind a descriptor, as `mount -o remount` does; `name` is for
+/// Changes the options of the filesystem mounted at `place`, like `mount -o remount`. `name` is used in error
 /// messages.
+///
+/// # Errors
+///
+/// Fails if `place` is not a mount root, or the kernel rejects an option or the reconfiguration.
 pub fn reconfigure(
     place: BorrowedFd<'_>,
     name: &str,
@@ -233,7 +241,7 @@ pub fn reconfigure(
     fsconfig_reconfigure(&context).map_err(|error| create(Some(&context), error))
 }
 
-/// A mount that is not attached anywhere. It disappears when the descriptor is closed.
+/// A mount that is not attached to any mount point. It is destroyed when its file descriptor is closed.
 #[derive(Debug)]
 pub struct DetachedMount {
     fd: OwnedFd,
@@ -251,17 +259,22 @@ impl From<OwnedFd> for DetachedMount {
     }
 }
 
-/// One parameter of a file system.
+/// A filesystem mount option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Parameter<'a> {
-    /// A word.
+    /// An option without a value, such as `ro`.
     Flag(&'a str),
-    /// `key=value`.
+    /// A `key=value` option.
     Value(&'a str, &'a str),
 }
 
 impl DetachedMount {
-    /// Creates a new file system instance of this kind.
+    /// Creates a filesystem of type `kind`. `attributes` is a mask of [`attr`] flags.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the type is unknown, the source, an option or an attribute is rejected, or the caller lacks
+    /// `CAP_SYS_ADMIN`.
     pub fn new(
         kind: &str,
         source: Option<&str>,
@@ -277,8 +290,8 @@ impl DetachedMount {
         let all = source.map(|source| Parameter::Value("source", source)).into_iter();
         set_parameters(&context, kind, all.chain(parameters.iter().copied()))?;
         fsconfig_create(&context).map_err(|error| create(Some(&context), error))?;
-        // The low byte contains all flags that fsmount accepts, and rustix knows them. The others are set
-        // afterwards.
+        // Pass only the low byte of the flags, which both fsmount(2) and rustix support. The rest are set
+        // afterward.
         let low = MountAttrFlags::from_bits_retain(u32::try_from(attributes & 0xff).unwrap_or(0));
         let fd = fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, low)
             .map_err(|error| create(Some(&context), error))?;
@@ -290,27 +303,45 @@ impl DetachedMount {
         Ok(mount)
     }
 
-    /// A bind mount of the tree at a trusted path.
+    /// Creates a bind mount of `path`, which must be trusted because symlinks are followed.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`MountError::Bind`] if `path` does not exist or is unbindable, or the caller lacks
+    /// `CAP_SYS_ADMIN`.
     pub fn bind(path: &Path, depth: Depth) -> Result<DetachedMount, MountError> {
         let fd = open_tree(rustix::fs::CWD, path, clone_flags(depth))
             .map_err(|error| MountError::Bind { path: path.to_owned(), source: error.into() })?;
         Ok(DetachedMount { fd })
     }
 
-    /// A bind mount of the tree behind a descriptor. `name` is for messages.
+    /// Creates a bind mount of an open file or directory. `name` is used in error messages.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`MountError::Bind`] if the source is unbindable or in another mount namespace, or the caller
+    /// lacks `CAP_SYS_ADMIN`.
     pub fn bind_fd(place: BorrowedFd<'_>, depth: Depth, name: &Path) -> Result<DetachedMount, MountError> {
         let fd = open_tree(place, "", clone_flags(depth) | OpenTreeFlags::AT_EMPTY_PATH)
             .map_err(|error| MountError::Bind { path: name.to_owned(), source: error.into() })?;
         Ok(DetachedMount { fd })
     }
 
-    /// A bind mount of the root of another mount namespace, without the mounts below it. The kernel copies a mount only for
-    /// those who are in its namespace, so a thread goes there.
+    /// Creates a non-recursive bind mount of another mount namespace's root. Uses a temporary thread, because
+    /// a mount can only be cloned from within its namespace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the namespace cannot be entered or its root cannot be cloned.
     pub fn bind_root_of(namespace: BorrowedFd<'_>) -> Result<DetachedMount, MountError> {
         in_namespace(namespace, || DetachedMount::bind(Path::new("/"), Depth::This))
     }
 
-    /// Changes attributes.
+    /// Changes the mount's attributes.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`MountError::Attributes`] if an attribute is invalid, unsupported or locked.
     pub fn set(&self, depth: Depth, attributes: Attributes) -> Result<(), MountError> {
         if attributes.is_empty() {
             return Ok(());
@@ -318,14 +349,23 @@ impl DetachedMount {
         mount_setattr(self.fd.as_fd(), depth, attributes, None).map_err(MountError::Attributes)
     }
 
-    /// Maps the ids of the mount with a user namespace.
+    /// Makes this an ID-mapped mount, using the mappings of `userns`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`MountError::Attributes`] if the filesystem does not support ID mapping, the mount is already
+    /// mapped, or the caller lacks privileges.
     pub fn map_ids(&self, depth: Depth, userns: BorrowedFd<'_>) -> Result<(), MountError> {
         mount_setattr(self.fd.as_fd(), depth, Attributes::default(), Some(userns))
             .map_err(MountError::Attributes)
     }
 
-    /// Attaches the mount to the place behind a descriptor (opened with O_PATH). Returns the descriptor of
-    /// the mount.
+    /// Attaches the mount at `place`, an `O_PATH` file descriptor, and returns the mount's file descriptor.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`MountError::Attach`] if move_mount(2) fails, for example when mounting a directory onto a
+    /// file.
     pub fn attach(self, place: BorrowedFd<'_>) -> Result<OwnedFd, MountError> {
         let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
         move_mount(&self.fd, "", place, "", flags).map_err(|error| MountError::Attach(error.into()))?;
@@ -334,18 +374,23 @@ impl DetachedMount {
 }
 
 /// Replaces each tree with a copy that has the restrictions of a less privileged mount namespace
-/// (mount_namespaces(7)): `ro`, `nosuid`, `nodev` and `noexec` cannot be cleared, the access time flags cannot
-/// be changed, submounts cannot be unmounted, and shared mounts become slaves.
+/// (mount_namespaces(7)): `ro`, `nosuid`, `nodev` and `noexec` cannot be cleared, the access time flags
+/// cannot be changed, submounts cannot be unmounted, and shared mounts become slaves.
 ///
-/// No system call sets these locks, and attaching a detached tree does not add them. The kernel adds them when
-/// it copies a mount namespace that another user namespace owns, so the trees pass through such a copy.
+/// No system call sets these locks, and attaching a detached tree does not add them. The kernel adds them
+/// when it copies a mount namespace that another user namespace owns, so the trees pass through such a copy.
+///
+/// # Errors
+///
+/// Fails if the temporary namespaces cannot be created or entered, or a tree cannot be attached or cloned
+/// there.
 pub fn lock(trees: &mut [&mut DetachedMount]) -> Result<(), MountError> {
     use rustix::fs::{CWD, FileType, Mode, fstat, mkdirat, mknodat};
     if trees.is_empty() {
         return Ok(());
     }
     let failed = |operation| move |source| MountError::Root { operation, source };
-    // Its mounts are slaves or private, so nothing that is attached there propagates to the host.
+    // All mounts in this namespace are slave or private, so nothing propagates to the host.
     let foreign =
         userns::new_unprivileged_mount_ns().map_err(failed("create a temporary mount namespace"))?;
     in_namespace(foreign.as_fd(), || {
@@ -362,7 +407,7 @@ pub fn lock(trees: &mut [&mut DetachedMount]) -> Result<(), MountError> {
                 }
                 move_mount(tree, "", &staging, &name, flags)?;
             }
-            // Unlike a descriptor, the working directory moves to the copy.
+            // Unlike a file descriptor, the working directory carries over into the copied namespace.
             rustix::process::fchdir(&staging)
         };
         stage().map_err(|error| MountError::Attach(error.into()))?;
@@ -386,11 +431,11 @@ fn in_namespace<T: Send>(
     };
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().spawn_scoped(scope, inside).map_err(failed)?;
-        thread.join().unwrap_or_else(|_| Err(failed(io::Error::other("the thread inside panicked"))))
+        thread.join().unwrap_or_else(|_| Err(failed(io::Error::other("the worker thread panicked"))))
     })
 }
 
-/// Gives this thread a root and a working folder of its own. They are at first the same as the shared ones.
+/// Stops sharing the root and working directories with other threads (`CLONE_FS`).
 fn unshare_file_system() -> io::Result<()> {
     // SAFETY: unsharing the file system attributes changes neither memory nor descriptors.
     if unsafe { libc::unshare(libc::CLONE_FS) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
@@ -427,7 +472,7 @@ fn set_parameter(context: &OwnedFd, parameter: Parameter<'_>) -> rustix::io::Res
     }
 }
 
-/// The kernel's messages about a failed step, such as `: overlay: No such file`.
+/// Reads the error log of a filesystem context, formatted like `: overlay: No such file`.
 fn kernel_messages(context: &OwnedFd) -> String {
     let mut text = String::new();
     let mut buffer = [0_u8; 512];
@@ -442,22 +487,29 @@ fn kernel_messages(context: &OwnedFd) -> String {
     text
 }
 
-/// Makes the tree behind `root` the caller's root, and unmounts the old one. The tree must be attached
-/// somewhere in the caller's mount namespace.
+/// Makes `root` the caller's root with pivot_root(2), and unmounts the old root.
+///
+/// # Errors
+///
+/// Returns [`MountError::Root`] if `root` is not a mount attached in the caller's mount namespace, if the
+/// kernel otherwise rejects the pivot, or if the unmount fails.
 pub fn pivot_into(root: BorrowedFd<'_>) -> Result<(), MountError> {
     let fail = |operation: &'static str| {
         move |error: rustix::io::Errno| MountError::Root { operation, source: error.into() }
     };
     rustix::process::fchdir(root).map_err(fail("enter the new root"))?;
-    // The old root is mounted on top of the new one at the same place, so it needs no folder inside it
-    // (pivot_root(2)).
+    // This stacks the old root on top of the new one, so no `put_old` directory is needed (pivot_root(2)).
     rustix::process::pivot_root(".", ".").map_err(fail("pivot_root"))?;
     rustix::mount::unmount(".", UnmountFlags::DETACH).map_err(fail("unmount the old root"))?;
     rustix::process::chdir("/").map_err(fail("enter the new root"))
 }
 
-/// Makes the tree behind `root` the caller's root without pivot_root, for a host whose own root is a ramfs.
-/// The tree is moved over the old root, which stays below it.
+/// Makes `root` the caller's root by moving it over the old root, which stays mounted underneath. For hosts
+/// that run from a ramfs, where pivot_root(2) does not work.
+///
+/// # Errors
+///
+/// Returns [`MountError::Root`] if `root` cannot be entered or moved, or chroot(2) fails.
 pub fn move_into(root: BorrowedFd<'_>) -> Result<(), MountError> {
     let fail = |operation: &'static str| {
         move |error: rustix::io::Errno| MountError::Root { operation, source: error.into() }
@@ -469,7 +521,12 @@ pub fn move_into(root: BorrowedFd<'_>) -> Result<(), MountError> {
     rustix::process::chdir("/").map_err(fail("enter the new root"))
 }
 
-/// Makes a folder the caller's root, in a mount namespace that belongs to others.
+/// Makes `root` the caller's root with chroot(2), for use in a mount namespace shared with other processes.
+///
+/// # Errors
+///
+/// Returns [`MountError::Root`] if `root` is not an accessible directory or the caller lacks
+/// `CAP_SYS_CHROOT`.
 pub fn chroot_into(root: BorrowedFd<'_>) -> Result<(), MountError> {
     let fail = |operation: &'static str| {
         move |error: rustix::io::Errno| MountError::Root { operation, source: error.into() }
@@ -479,7 +536,11 @@ pub fn chroot_into(root: BorrowedFd<'_>) -> Result<(), MountError> {
     rustix::process::chdir("/").map_err(fail("enter the new root"))
 }
 
-/// Unmounts a trusted path lazily.
+/// Lazily unmounts a trusted path (`MNT_DETACH`).
+///
+/// # Errors
+///
+/// Fails if `path` is not a mount point or the caller lacks `CAP_SYS_ADMIN`.
 pub fn unmount(path: &Path) -> io::Result<()> {
     let path = CString::new(path.as_os_str().as_encoded_bytes())?;
     Ok(rustix::mount::unmount(path.as_c_str(), UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?)

@@ -1,11 +1,12 @@
-//! Netlink: messages to the kernel's routing and netfilter subsystems. They are encoded here, and sent
-//! without an async runtime.
+//! A blocking netlink client for the kernel's routing and netfilter subsystems.
 //!
-//! A [`Socket`] belongs to the network namespace in which it was opened, and may then be used from any
-//! thread. So a namespace is entered only once ([`crate::netns::NetNs::run`]), and then configured from
-//! outside. A [`Batch`] puts many requests into one `send`, and requests an acknowledgement only for the
-//! last. The kernel always reports errors, but successes only on request. (With an acknowledgement for each
-//! request, the receive buffer would overflow at about 100 objects.)
+//! A [`Socket`] stays bound to the network namespace in which it was opened and can be used from any thread.
+//! A namespace therefore needs to be entered only once ([`crate::netns::NetNs::run`]) and can then be
+//! configured from outside.
+//!
+//! A [`Batch`] sends many requests in one system call and requests an acknowledgment only for the last; the
+//! kernel reports errors regardless. Acknowledging every request would overflow the receive buffer at about
+//! 100 objects.
 
 pub mod address;
 pub mod classifier;
@@ -24,32 +25,30 @@ use std::time::Duration;
 
 /// `NLM_F_REQUEST`, for every message to the kernel.
 pub const REQUEST: u16 = 0x01;
-/// `NLM_F_ACK`.
+/// `NLM_F_ACK`: request an acknowledgment on success.
 pub const ACK: u16 = 0x04;
-/// `NLM_F_DUMP`: all objects.
+/// `NLM_F_DUMP`: return all objects.
 pub const DUMP: u16 = 0x300;
-/// `NLM_F_REPLACE`.
+/// `NLM_F_REPLACE`: replace an existing object.
 pub const REPLACE: u16 = 0x100;
 /// `NLM_F_EXCL`: fail if the object exists.
 pub const EXCL: u16 = 0x200;
-/// `NLM_F_CREATE`.
+/// `NLM_F_CREATE`: create the object if it does not exist.
 pub const CREATE: u16 = 0x400;
-/// `NLM_F_APPEND`.
+/// `NLM_F_APPEND`: add the object to the end of its list.
 pub const APPEND: u16 = 0x800;
 
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
 const HEADER: usize = 16;
-/// Independent requests are sent in pieces of this size, below the default limit of the send buffer (212
-/// 992).
+/// Maximum bytes per `send` for a batch. Stays below the default send buffer limit of 212,992 bytes.
 const CHUNK: usize = 64 * 1024;
-/// Size of the buffer for answers.
 const RECV_BUFFER_SIZE: usize = 64 * 1024;
 
-/// Why a request to the kernel failed.
+/// A failed netlink request.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The kernel refused one request.
+    /// The kernel rejected a request.
     #[error("{operation}: {}", errno_text(*errno))]
     Refused {
         /// The requested action.
@@ -58,16 +57,16 @@ pub enum Error {
         errno: Errno,
     },
     /// The socket itself failed.
-    #[error("netlink socket: {operation}")]
+    #[error("netlink socket: {operation} failed")]
     Socket {
-        /// System call.
+        /// The system call that failed.
         operation: &'static str,
-        /// Cause.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// The kernel's answer could not be understood.
-    #[error("netlink answer to {operation} is malformed")]
+    /// The kernel's response is truncated or malformed.
+    #[error("malformed netlink response to {operation}")]
     Malformed {
         /// The requested action.
         operation: String,
@@ -75,7 +74,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// The kernel's error number, if it refused.
+    /// Returns the error number if the kernel rejected the request.
     pub fn errno(&self) -> Option<Errno> {
         match self {
             Self::Refused { errno, .. } => Some(*errno),
@@ -83,12 +82,12 @@ impl Error {
         }
     }
 
-    /// Whether the object already existed.
+    /// Returns whether the request failed because the object already exists.
     pub fn is_exists(&self) -> bool {
         self.errno() == Some(Errno::EXIST)
     }
 
-    /// Whether the object did not exist.
+    /// Returns whether the request failed because the object does not exist.
     pub fn is_missing(&self) -> bool {
         matches!(self.errno(), Some(Errno::NOENT | Errno::SRCH | Errno::NODEV | Errno::ADDRNOTAVAIL))
     }
@@ -118,12 +117,21 @@ impl AsFd for Socket {
 
 impl Socket {
     /// Opens an rtnetlink socket in the calling thread's network namespace.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Socket`] if the socket cannot be created, bound or configured.
     pub fn route() -> Result<Self, Error> {
         // NETLINK_ROUTE is protocol 0, which rustix represents as "no protocol".
         Self::open(None)
     }
 
     /// Opens a netfilter socket in the calling thread's network namespace.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Socket`] if the socket cannot be set up, for example because the kernel lacks
+    /// nfnetlink.
     pub fn netfilter() -> Result<Self, Error> {
         Self::open(Some(netlink::NETFILTER))
     }
@@ -133,8 +141,8 @@ impl Socket {
             rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)
                 .map_err(socket_error("socket"))?;
         rustix::net::bind(&fd, &netlink::SocketAddrNetlink::new(0, 0)).map_err(socket_error("bind"))?;
-        // Without CAP_NET_ADMIN in the first user namespace, the larger buffers are refused. Then the default
-        // ones are enough.
+        // Forcing larger buffers requires `CAP_NET_ADMIN` in the initial user namespace. Without it, keep the
+        // defaults.
         let _ = sockopt::set_socket_recv_buffer_size_force(&fd, 4 << 20);
         let _ = sockopt::set_socket_send_buffer_size_force(&fd, 16 << 20);
         sockopt::set_socket_timeout(&fd, sockopt::Timeout::Recv, Some(Duration::from_secs(10)))
@@ -142,12 +150,17 @@ impl Socket {
         Ok(Self { fd, seq: 1, buffer: Vec::new() })
     }
 
-    /// Frees the buffer for answers. This is for a socket that is kept open but rarely used.
+    /// Frees the receive buffer, to save memory on a long-lived socket that is rarely used.
     pub fn release_buffer(&mut self) {
         self.buffer = Vec::new();
     }
 
-    /// Sends one request and waits for the kernel's acknowledgement.
+    /// Sends a request and waits for the kernel's acknowledgment.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Refused`] if the kernel rejects the request. Also fails on a socket error, a
+    /// 10-second timeout or a malformed response.
     pub fn request(&mut self, mut message: Message) -> Result<(), Error> {
         let seq = self.next_seq();
         message.seal(seq, ACK);
@@ -166,8 +179,12 @@ impl Socket {
         }
     }
 
-    /// Sends independent requests in as few system calls as possible. Each is executed, whatever happens to
-    /// the others. Returns the refusals in order.
+    /// Sends independent requests in as few system calls as possible, and returns the errors of the rejected
+    /// ones in order. A rejection does not affect the other requests.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a socket error, a timeout or a malformed response.
     pub fn batch(&mut self, messages: Batch) -> Result<Vec<Error>, Error> {
         let mut refused = Vec::new();
         let mut rest = messages.into_iter().peekable();
@@ -212,8 +229,12 @@ impl Socket {
         Ok(())
     }
 
-    /// Sends an nf_tables transaction. `messages` must include the begin and end markers. All changes take
-    /// effect together, or none.
+    /// Sends an atomic nf_tables transaction. `messages` must include the begin and end markers.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Refused`] for the first rejected message, in which case nothing is applied. Also
+    /// fails on a socket error, a timeout or a malformed response.
     pub fn transaction(&mut self, mut messages: Vec<Message>) -> Result<(), Error> {
         let first = self.seq;
         let mut bytes = Vec::with_capacity(messages.iter().map(Message::size).sum());
@@ -238,8 +259,8 @@ impl Socket {
                 {
                     refused = Some(Error::Refused { operation: messages[index].operation.clone(), errno });
                 }
-                // If the kernel refuses the commit, it answers on the begin marker (EINTR, EAGAIN), and
-                // nothing follows.
+                // A failed commit (`EINTR`, `EAGAIN`) is reported on the begin marker, and no further
+                // responses follow.
                 done = done || index >= last || index == 0;
             })?;
         }
@@ -252,12 +273,21 @@ impl Socket {
         }
     }
 
-    /// Requests all objects. `each` gets the message type, and the payload after the netlink header.
+    /// Sends a dump request and calls `each` with the type and payload of every response message.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kernel rejects the request, or on a socket error, a timeout or a malformed response.
     pub fn dump(&mut self, message: Message, each: impl FnMut(u16, &[u8])) -> Result<(), Error> {
         self.query(message, DUMP, each)
     }
 
-    /// Requests one object. The kernel answers with one message and an acknowledgement.
+    /// Requests a single object and calls `each` with the response's type and payload.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the object does not exist or the request is otherwise rejected, or on a socket error, a
+    /// timeout or a malformed response.
     pub fn get(&mut self, message: Message, each: impl FnMut(u16, &[u8])) -> Result<(), Error> {
         self.query(message, ACK, each)
     }
@@ -289,23 +319,23 @@ impl Socket {
         }
     }
 
-    /// Sends a message, and waits for no answer.
+    /// Sends a message without waiting for a response.
     pub(crate) fn send_no_ack(&mut self, mut message: Message) -> Result<(), Error> {
         message.seal(self.next_seq(), 0);
         self.send(&message.bytes)
     }
 
-    /// Reads one message that the kernel has sent by itself, without waiting. `read` gets its type and payload. Returns
-    /// whether there was one.
+    /// Reads one kernel notification without blocking, and passes its type and payload to `read`. Returns
+    /// `false` if none is queued.
     pub(crate) fn read_notification(&mut self, read: impl FnOnce(u16, &[u8])) -> Result<bool, Error> {
-        // A notice may hold a whole packet beside its other attributes.
+        // A notification may contain a full-size packet in addition to its other attributes.
         self.buffer.resize(2 * RECV_BUFFER_SIZE, 0);
         match rustix::net::recv(&self.fd, self.buffer.as_mut_slice(), RecvFlags::DONTWAIT) {
             Ok((length, _)) if length >= HEADER => {
                 read(u16::from_ne_bytes([self.buffer[4], self.buffer[5]]), &self.buffer[HEADER..length]);
                 Ok(true)
             }
-            // ENOBUFS: the kernel has dropped some, and more are there.
+            // `ENOBUFS` means that some notifications were dropped, but others are still queued.
             Ok(_) | Err(Errno::NOBUFS | Errno::INTR) => Ok(true),
             Err(Errno::AGAIN) => Ok(false),
             Err(errno) => Err(socket_error("recv")(errno)),
@@ -323,7 +353,7 @@ impl Socket {
         Ok(())
     }
 
-    /// Removes the remaining answers of a failed transaction from the socket.
+    /// Discards the remaining responses to a failed transaction.
     fn drain(&mut self) {
         self.buffer.resize(RECV_BUFFER_SIZE, 0);
         while let Ok((read, _)) = rustix::net::recv(&self.fd, self.buffer.as_mut_slice(), RecvFlags::DONTWAIT)
@@ -335,7 +365,7 @@ impl Socket {
     }
 
     fn receive(&mut self, operation: &str, mut each: impl FnMut(u16, u32, &[u8])) -> Result<(), Error> {
-        // The buffer is not filled first, because most answers need a small part of it.
+        // Skip zeroing the buffer, because most responses use only a small part of it.
         self.buffer.clear();
         self.buffer.reserve(RECV_BUFFER_SIZE);
         let (read, whole) = loop {
@@ -370,7 +400,7 @@ fn socket_error(operation: &'static str) -> impl FnOnce(Errno) -> Error {
     move |errno| Error::Socket { operation, source: errno.into() }
 }
 
-/// The error number in an error or done message; `None` is success.
+/// Extracts the error number from an `NLMSG_ERROR` or `NLMSG_DONE` payload. `None` means success.
 fn error_of(payload: &[u8]) -> Option<Errno> {
     let code = payload.get(..4).map_or(0, |b| i32::from_ne_bytes([b[0], b[1], b[2], b[3]]));
     (code < 0).then(|| Errno::from_raw_os_error(-code))

@@ -1,5 +1,5 @@
-//! Network namespaces: creating one and keeping it with a bind mount, opening one by path or process, running
-//! code inside one.
+//! Network namespaces: creating them, pinning them with bind mounts, opening them and running code inside
+//! them.
 
 use rustix::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::fs::{Mode, OFlags};
@@ -9,41 +9,41 @@ use std::path::{Path, PathBuf};
 
 /// `NSFS_MAGIC` of statfs(2).
 const NSFS_MAGIC: i64 = 0x6e73_6673;
-/// From linux/sockios.h.
+/// The ioctl that returns a socket's network namespace (linux/sockios.h).
 const SIOCGSKNS: libc::Ioctl = 0x894c;
 
-/// Why an operation on a network namespace failed.
+/// A failed network namespace operation.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A step on a path failed.
-    #[error("{operation} network namespace {path}")]
+    /// An operation on a namespace file failed.
+    #[error("failed to {operation} network namespace {path}")]
     Path {
         /// The failed action.
         operation: &'static str,
-        /// The path.
+        /// Path of the namespace file.
         path: PathBuf,
-        /// Cause.
+        /// The underlying system call error.
         #[source]
         source: io::Error,
     },
-    /// A step without a path failed.
-    #[error("{operation} network namespace")]
+    /// An operation that involves no path failed, such as entering a namespace.
+    #[error("failed to {operation} network namespace")]
     Step {
         /// The failed action.
         operation: &'static str,
-        /// Cause.
+        /// The underlying system call error.
         #[source]
         source: io::Error,
     },
-    /// The path is a plain file, so the namespace no longer exists (because the machine was restarted).
-    #[error("{path} is no network namespace")]
+    /// No namespace is mounted at the path, typically because the host was rebooted.
+    #[error("{path} is not a network namespace")]
     NotNamespace {
-        /// The path.
+        /// The path that was opened.
         path: PathBuf,
     },
 }
 
-/// An open network namespace. It lives at least as long as this descriptor.
+/// A handle to a network namespace, which keeps the namespace alive.
 #[derive(Debug)]
 pub struct NetNs {
     fd: OwnedFd,
@@ -56,28 +56,45 @@ impl AsFd for NetNs {
 }
 
 impl NetNs {
-    /// The calling thread's namespace.
+    /// Opens the calling thread's network namespace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `/proc/thread-self/ns/net` cannot be opened.
     pub fn current() -> Result<Self, Error> {
         Self::open_file(Path::new("/proc/thread-self/ns/net"))
     }
 
-    /// A process's namespace.
+    /// Opens the network namespace of process `pid`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the process does not exist or is inaccessible.
     pub fn of_process(pid: u32) -> Result<Self, Error> {
         Self::open_file(&PathBuf::from(format!("/proc/{pid}/ns/net")))
     }
 
-    /// A socket's namespace.
+    /// Opens the network namespace that `socket` belongs to.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `socket` is not a socket, or the caller lacks `CAP_NET_ADMIN` over its namespace.
     pub fn of_socket(socket: impl AsFd) -> Result<Self, Error> {
         use rustix::fd::{AsRawFd, FromRawFd};
-        // SAFETY: SIOCGSKNS takes no argument and returns a new descriptor; `socket` keeps its own open.
+        // SAFETY: `SIOCGSKNS` takes no argument, and `socket` stays open during the call.
         match unsafe { libc::ioctl(socket.as_fd().as_raw_fd(), SIOCGSKNS) } {
             -1 => Err(step("open a socket's")(io::Error::last_os_error())),
-            // SAFETY: the descriptor is new, so nobody else owns it.
+            // SAFETY: `fd` is a new file descriptor with no other owner.
             fd => Ok(Self { fd: unsafe { OwnedFd::from_raw_fd(fd) } }),
         }
     }
 
-    /// Opens the namespace that is mounted on a path.
+    /// Opens the namespace mounted at `path`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Path`] if `path` cannot be opened, or [`Error::NotNamespace`] if it is an ordinary
+    /// file.
     pub fn open(path: &Path) -> Result<Self, Error> {
         Self::open_file(path)
     }
@@ -96,7 +113,11 @@ impl NetNs {
         Ok(Self { fd })
     }
 
-    /// Creates a namespace without a name.
+    /// Creates a namespace that is not mounted anywhere.
+    ///
+    /// # Errors
+    ///
+    /// Fails without `CAP_SYS_ADMIN`, or if the namespace limit is reached.
     pub fn anonymous() -> Result<Self, Error> {
         std::thread::scope(|scope| {
             scope
@@ -109,14 +130,23 @@ impl NetNs {
         })
     }
 
-    /// Creates a namespace and mounts it on `path`. The file is created if necessary, and must not already be
-    /// a namespace. `inside` runs in the namespace, in the thread that created it, so that the namespace need
-    /// not be entered again.
+    /// Creates a namespace and bind-mounts it at `path`, which is created if missing and must not already be
+    /// a namespace.
+    ///
+    /// `inside` runs on the thread that created the namespace, which avoids entering it again.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file, namespace or bind mount cannot be created, or if `inside` panics.
     pub fn create<T: Send>(path: &Path, inside: impl FnOnce() -> T + Send) -> Result<(Self, T), Error> {
         Self::create_for(None, path, inside)
     }
 
-    /// The same for a namespace that belongs to a user namespace, if the path of one is given.
+    /// Creates a namespace like [`Self::create`], owned by the user namespace at `owner` if given.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::create`], or if the user namespace cannot be opened or entered.
     pub fn create_for<T: Send>(
         owner: Option<&Path>,
         path: &Path,
@@ -130,7 +160,7 @@ impl NetNs {
             }
         };
         let flags = OFlags::RDONLY | OFlags::CREATE | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-        drop(rustix::fs::open(path, flags, Mode::RUSR).map_err(fail("make the mount point of"))?);
+        drop(rustix::fs::open(path, flags, Mode::RUSR).map_err(fail("create the mount point for"))?);
         std::thread::scope(|scope| {
             scope
                 .spawn(|| {
@@ -150,11 +180,15 @@ impl NetNs {
 
     fn owned_by(owner: &Path) -> Result<Self, Error> {
         let made = crate::namespace::open(owner).and_then(|owner| crate::userns::new_network(owner.as_fd()));
-        made.map(|fd| Self { fd }).map_err(step("give a user namespace its"))
+        made.map(|fd| Self { fd }).map_err(step("create a user namespace's"))
     }
 
-    /// Runs `f` in this namespace, in a new thread that ends afterwards. So the caller's threads never change
-    /// their namespace.
+    /// Runs `f` in this namespace on a temporary thread, so that the caller's threads never switch
+    /// namespaces.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the namespace cannot be entered or `f` panics.
     pub fn run<T: Send>(&self, f: impl FnOnce() -> T + Send) -> Result<T, Error> {
         std::thread::scope(|scope| {
             scope
@@ -163,28 +197,40 @@ impl NetNs {
                     Ok(f())
                 })
                 .join()
-                .unwrap_or_else(|_| Err(step("run in")(io::Error::other("the thread inside panicked"))))
+                .unwrap_or_else(|_| Err(step("run in")(io::Error::other("the helper thread panicked"))))
         })
     }
 
-    /// Moves the calling thread into this namespace for good. This is for threads that the caller owns.
+    /// Permanently moves the calling thread into this namespace. Use only on a dedicated thread.
+    ///
+    /// # Errors
+    ///
+    /// Fails without `CAP_SYS_ADMIN`.
     pub fn enter(&self) -> Result<(), Error> {
         use rustix::fd::AsRawFd;
-        // SAFETY: setns(2) takes a descriptor, which `self` keeps open, and changes only the calling thread's network
-        // namespace; no memory is involved.
+        // SAFETY: setns(2) takes a descriptor, which `self` keeps open, and changes only the calling thread's
+        // network namespace; no memory is involved.
         let result = unsafe { libc::setns(self.fd.as_raw_fd(), libc::CLONE_NEWNET) };
         if result == 0 { Ok(()) } else { Err(step("enter")(io::Error::last_os_error())) }
     }
 
-    /// Device and inode. They are equal if the namespaces are the same.
+    /// Returns the device and inode numbers that identify the namespace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if fstat(2) fails.
     pub fn identity(&self) -> Result<(u64, u64), Error> {
         let stat = rustix::fs::fstat(&self.fd).map_err(|errno| step("stat")(errno.into()))?;
         Ok((stat.st_dev, stat.st_ino))
     }
 }
 
-/// Removes the mount and the file. The namespace ends when nothing else uses it. It is not an error if they
-/// no longer exist.
+/// Unmounts the namespace at `path` and removes the file. The kernel destroys the namespace once it has no
+/// other references.
+///
+/// # Errors
+///
+/// Fails if the unmount or removal fails. A missing mount or file is not an error.
 pub fn delete(path: &Path) -> Result<(), Error> {
     let fail = |operation| {
         move |source: rustix::io::Errno| Error::Path {
@@ -195,7 +241,7 @@ pub fn delete(path: &Path) -> Result<(), Error> {
     };
     loop {
         match rustix::mount::unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
-            // There may be several mounts on top of each other, if a creation was interrupted and repeated.
+            // An interrupted and retried creation can leave stacked mounts.
             Ok(()) => {}
             Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOENT) => break,
             Err(errno) => return Err(fail("unmount")(errno)),
@@ -207,9 +253,14 @@ pub fn delete(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Moves the calling thread into a new network namespace. This is for threads that the caller owns.
+/// Moves the calling thread into a new network namespace. Use only on a dedicated thread.
+///
+/// # Errors
+///
+/// Fails without `CAP_SYS_ADMIN`, or if the namespace limit is reached.
 pub fn unshare_network() -> Result<(), Error> {
-    // SAFETY: unshare(2) with CLONE_NEWNET changes only the calling thread's network namespace; no memory is involved.
+    // SAFETY: unshare(2) with CLONE_NEWNET changes only the calling thread's network namespace; no memory is
+    // involved.
     let result = unsafe { libc::unshare(libc::CLONE_NEWNET) };
     if result == 0 { Ok(()) } else { Err(step("unshare")(io::Error::last_os_error())) }
 }

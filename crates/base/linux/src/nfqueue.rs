@@ -1,5 +1,5 @@
-//! Netfilter's queues: the kernel holds a packet until a process gives its verdict. A queue ends with its socket.
-//! The numbers are those of linux/netfilter/nfnetlink_queue.h.
+//! Netfilter queues (NFQUEUE), which hold packets until a process issues a verdict. Closing the socket
+//! destroys the queue. Constants are from linux/netfilter/nfnetlink_queue.h.
 
 use crate::netlink::{Error, Message, Socket, attributes, read_u32};
 use rustix::fd::{AsFd, BorrowedFd};
@@ -13,32 +13,32 @@ const NFQA_PACKET_HDR: u16 = 1;
 const NFQA_VERDICT_HDR: u16 = 2;
 const NFQA_PAYLOAD: u16 = 10;
 const NFQA_CAP_LEN: u16 = 13;
-/// These numbers are tried. Other programs begin at zero.
+/// Queue numbers to try, chosen to avoid other software, which usually starts at 0.
 const QUEUE_NUMBERS: std::ops::Range<u16> = 0x6a00..0x6b00;
 
 /// A packet that waits for its verdict.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Packet {
-    /// Its number in the queue.
+    /// The packet ID to pass to [`Queue::decide`].
     pub id: u32,
-    /// Its whole length, from the IP header on.
+    /// The original length in bytes, including the IP header.
     pub length: usize,
-    /// As much of it as the queue copies.
+    /// The packet's contents, truncated to the queue's copy range.
     pub bytes: Vec<u8>,
 }
 
-/// What becomes of a packet.
+/// The action to take on a queued packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// It goes on.
+    /// Let the packet through.
     Accept,
-    /// It is dropped, and its sender is not told.
+    /// Drop the packet silently.
     Drop,
-    /// These bytes go on in its place. They need right checksums.
+    /// Accept the packet with these contents instead. The checksums must be valid.
     Replace(Vec<u8>),
 }
 
-/// A queue of one network namespace.
+/// A bound netfilter queue in one network namespace.
 #[derive(Debug)]
 pub struct Queue {
     socket: Socket,
@@ -52,19 +52,25 @@ impl AsFd for Queue {
 }
 
 impl Queue {
-    /// Takes a free queue in the calling thread's namespace. It shows `copied` bytes of each packet, and drops
-    /// packets while it holds `room` of them. Large packets are segmented first, as for a wire.
+    /// Binds an unused queue in the calling thread's network namespace.
+    ///
+    /// Up to `copied` bytes of each packet are copied to user space. New packets are dropped while `room`
+    /// packets are queued. GSO packets are segmented before queueing.
+    ///
+    /// # Errors
+    ///
+    /// Fails without `CAP_NET_ADMIN` or kernel NFQUEUE support, or if all candidate queue numbers are in use.
     pub fn open(copied: u16, room: u32) -> Result<Self, Error> {
         let mut socket = Socket::netfilter()?;
         let mut number = QUEUE_NUMBERS.start;
         loop {
-            let mut m = message(CONFIG, number, "take a queue of netfilter");
+            let mut m = message(CONFIG, number, "bind a netfilter queue");
             // NFQNL_CFG_CMD_BIND, NFQNL_COPY_PACKET and NFQA_CFG_QUEUE_MAXLEN.
             m.attr(1, &[1, 0, 0, 0]).attr(2, &[&u32::from(copied).to_be_bytes()[..], &[2]].concat());
             m.attr_be32(3, room);
             match socket.request(m) {
                 Ok(()) => return Ok(Self { socket, number }),
-                // Another socket has it.
+                // Another socket is bound to this queue number.
                 Err(error)
                     if matches!(error.errno(), Some(Errno::PERM | Errno::BUSY))
                         && number + 1 < QUEUE_NUMBERS.end =>
@@ -76,12 +82,16 @@ impl Queue {
         }
     }
 
-    /// Its number, for rules.
+    /// Returns the queue number to use in firewall rules.
     pub fn number(&self) -> u16 {
         self.number
     }
 
-    /// The next packet; `None` if none has come.
+    /// Returns the next queued packet, if any, without blocking.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Socket`] if recv(2) fails.
     pub fn receive(&mut self) -> Result<Option<Packet>, Error> {
         let mut packet = None;
         while packet.is_none() {
@@ -95,7 +105,11 @@ impl Queue {
         Ok(packet)
     }
 
-    /// Gives a verdict. A packet that the kernel has dropped meanwhile is no error.
+    /// Issues a verdict for packet `id`. Has no effect if the kernel has already dropped the packet.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Socket`] if the verdict cannot be sent.
     pub fn decide(&mut self, id: u32, verdict: &Verdict) -> Result<(), Error> {
         let mut m = message(VERDICT, self.number, "");
         let code = u32::from(*verdict != Verdict::Drop);

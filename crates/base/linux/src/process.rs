@@ -1,4 +1,4 @@
-//! Processes: clone3 with a pidfd, exec, signals through a descriptor, and a process's own data.
+//! Process management: clone3, exec, pidfds, signal handling and process attributes.
 
 mod timeout;
 
@@ -12,35 +12,46 @@ use std::{
 use crate::{namespace::Namespaces, pseudo_file};
 pub use timeout::{finish_within, output_within, wait_within};
 
-/// A child made by [`clone`].
+/// A child process created by [`clone`].
 #[derive(Debug)]
 pub struct Child {
-    /// Its id in the caller's pid namespace.
+    /// The child's PID in the caller's PID namespace.
     pub pid: i32,
-    /// Its pidfd.
+    /// A pidfd that refers to the child.
     pub pidfd: OwnedFd,
 }
 
 /// The process in which [`clone`] returned.
 #[derive(Debug)]
 pub enum Cloned {
-    /// The caller.
+    /// The parent, with a handle to the new child.
     Parent(Child),
     /// The child, in a copy of the caller's memory.
     Child,
 }
 
-/// Clones the calling process into new namespaces, and on cgroup v2 directly into a cgroup.
+/// Clones the calling process into new namespaces and, optionally, directly into a v2 cgroup.
 ///
-/// As with fork(2), the caller should be single-threaded: a lock that another thread holds stays locked for
-/// ever in the child. This is meant for small processes, because copying a large one takes milliseconds.
+/// As with fork(2), the caller should be single-threaded: a lock held by another thread stays locked forever
+/// in the child. Intended for small processes, because cloning a large one takes milliseconds.
+///
+/// # Errors
+///
+/// Fails if the caller may not create the namespaces or join the cgroup, or a process or namespace limit is
+/// reached.
 pub fn clone(namespaces: Namespaces, cgroup: Option<BorrowedFd<'_>>) -> io::Result<Cloned> {
     clone_with(u64::from(namespaces.bits()), libc::SIGCHLD, cgroup)
 }
 
-/// As [`clone`], but the new process is a child of the caller's parent (CLONE_PARENT), which reaps it.
+/// Clones the calling process like [`clone`], but as a child of the caller's parent (`CLONE_PARENT`), which
+/// must reap it.
+///
+/// # Errors
+///
+/// Fails like [`clone`], or if the caller is PID 1 in its namespace.
 pub fn clone_sibling(namespaces: Namespaces) -> io::Result<Cloned> {
-    // The new process must have the same exit signal as the caller. Another one is refused (clone(2)).
+    // With `CLONE_PARENT`, the exit signal is inherited from the caller and specifying one is an error
+    // (clone(2)).
     clone_with(u64::from(namespaces.bits()) | libc::CLONE_PARENT as u64, 0, None)
 }
 
@@ -63,7 +74,7 @@ fn clone_with(flags: u64, exit_signal: libc::c_int, cgroup: Option<BorrowedFd<'_
         0 => Ok(Cloned::Child),
         -1 => Err(io::Error::last_os_error()),
         pid => {
-            // SAFETY: with CLONE_PIDFD the kernel has stored a new descriptor that nobody else owns.
+            // SAFETY: `CLONE_PIDFD` stored a new file descriptor with no other owner.
             let pidfd = unsafe { OwnedFd::from_raw_fd(pidfd) };
             let pid = i32::try_from(pid).map_err(|_| io::Error::from_raw_os_error(libc::EOVERFLOW))?;
             Ok(Cloned::Parent(Child { pid, pidfd }))
@@ -71,10 +82,10 @@ fn clone_with(flags: u64, exit_signal: libc::c_int, cgroup: Option<BorrowedFd<'_
     }
 }
 
-/// From linux/sched.h. The libc crate defines it with a 32 bit type, which is too small for the value.
+/// Defined here (from linux/sched.h) because the libc crate uses a 32-bit type that cannot hold the value.
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
-/// Ends the process at once, without destructors, and without flushing any buffers of the parent.
+/// Exits immediately, without running destructors or flushing buffers inherited from the parent.
 pub fn exit_now(code: i32) -> ! {
     // SAFETY: _exit never returns and touches no memory.
     unsafe { libc::_exit(code) }
@@ -87,7 +98,11 @@ pub struct ExecStrings {
 }
 
 impl ExecStrings {
-    /// Converts ordinary strings. Fails if one contains a zero byte.
+    /// Converts `strings` to C strings.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a string contains a NUL byte.
     pub fn new<S: AsRef<[u8]>>(strings: &[S]) -> io::Result<ExecStrings> {
         let strings = strings.iter().map(|s| CString::new(s.as_ref())).collect::<Result<_, _>>()?;
         Ok(ExecStrings { strings })
@@ -98,7 +113,7 @@ impl ExecStrings {
     }
 }
 
-/// Replaces the program (execve(2)). Returns only if that fails, with the reason.
+/// Executes `path` in the current process (execve(2)). Returns only on failure.
 pub fn exec(path: &CStr, args: &ExecStrings, env: &ExecStrings) -> io::Error {
     let (args, env) = (args.pointers(), env.pointers());
     // SAFETY: both arrays end with a null pointer and their strings live through the call.
@@ -106,7 +121,7 @@ pub fn exec(path: &CStr, args: &ExecStrings, env: &ExecStrings) -> io::Error {
     io::Error::last_os_error()
 }
 
-/// Replaces the program with the file behind a descriptor (execveat(2) with AT_EMPTY_PATH).
+/// Executes an open file in the current process (execveat(2) with `AT_EMPTY_PATH`). Returns only on failure.
 pub fn exec_fd(file: BorrowedFd<'_>, args: &ExecStrings, env: &ExecStrings) -> io::Error {
     let (args, env) = (args.pointers(), env.pointers());
     // SAFETY: as in `exec`; the empty path is a constant.
@@ -123,11 +138,16 @@ pub fn exec_fd(file: BorrowedFd<'_>, args: &ExecStrings, env: &ExecStrings) -> i
     io::Error::last_os_error()
 }
 
-/// Closes every descriptor from `first` on, except for one that closes at an exec (close_range(2)).
+/// Closes all file descriptors from `first` upward except `but`, which is marked close-on-exec
+/// (close_range(2)).
 ///
-/// This is for a process that will execute another program or end, and no longer uses the owners of these
-/// descriptors. An exec closes descriptors only after it has found the program and its interpreter, and a
-/// malicious path could lead through one of them.
+/// Call this only just before an exec or exit, when the owners of those file descriptors are no longer used.
+/// Close-on-exec alone is insufficient: it takes effect after the executable and its interpreter are
+/// resolved, and a malicious path could traverse an open file descriptor.
+///
+/// # Errors
+///
+/// Fails if `first` is negative or close_range(2) is unavailable.
 pub fn close_from(first: RawFd, but: BorrowedFd<'_>) -> io::Result<()> {
     let number = |fd: RawFd| libc::c_uint::try_from(fd).map_err(|_| io::ErrorKind::InvalidInput);
     let (first, kept) = (number(first)?, number(but.as_raw_fd())?);
@@ -149,7 +169,11 @@ pub fn close_from(first: RawFd, but: BorrowedFd<'_>) -> io::Result<()> {
     close(kept + 1, libc::c_uint::MAX)
 }
 
-/// Makes `fd` the descriptor number `number`, without close-on-exec.
+/// Duplicates `fd` onto file descriptor `number`, with close-on-exec cleared.
+///
+/// # Errors
+///
+/// Fails if `number` is negative or beyond the open file limit.
 pub fn place_fd(fd: BorrowedFd<'_>, number: RawFd) -> io::Result<()> {
     if fd.as_raw_fd() == number {
         rustix::io::fcntl_setfd(fd, rustix::io::FdFlags::empty())?;
@@ -160,9 +184,13 @@ pub fn place_fd(fd: BorrowedFd<'_>, number: RawFd) -> io::Result<()> {
     if result == number { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Takes ownership of a descriptor that this process inherited under a known number.
+/// Takes ownership of the inherited file descriptor `number`, which must have no other owner.
+///
+/// # Errors
+///
+/// Fails with `EBADF` if `number` is not open.
 pub fn inherited_fd(number: RawFd) -> io::Result<OwnedFd> {
-    // SAFETY: fcntl with F_GETFD only asks whether the number is open.
+    // SAFETY: `F_GETFD` has no side effects and accepts any number.
     if unsafe { libc::fcntl(number, libc::F_GETFD) } < 0 {
         return Err(io::Error::last_os_error());
     }
@@ -170,16 +198,21 @@ pub fn inherited_fd(number: RawFd) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(number) })
 }
 
-/// Receives signals through a descriptor instead of a handler.
+/// A non-blocking signalfd(2), for receiving signals without a handler.
 #[derive(Debug)]
 pub struct SignalFd {
     fd: OwnedFd,
 }
 
 impl SignalFd {
-    /// Blocks these signals in the calling thread and returns the descriptor that reports them.
+    /// Blocks `signals` in the calling thread and creates a signalfd that receives them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the signalfd cannot be created, for example at the open file limit.
     pub fn new(signals: &[i32]) -> io::Result<SignalFd> {
-        // SAFETY: sigset_t is plain data, filled by sigemptyset before use; signalfd returns a new descriptor.
+        // SAFETY: sigset_t is plain data, filled by sigemptyset before use; signalfd returns a new
+        // descriptor.
         let fd = unsafe {
             let mut set: libc::sigset_t = std::mem::zeroed();
             libc::sigemptyset(&raw mut set);
@@ -198,7 +231,11 @@ impl SignalFd {
         Ok(SignalFd { fd })
     }
 
-    /// The number of the next signal; `None` if none is waiting.
+    /// Returns the next pending signal, if any, without blocking.
+    ///
+    /// # Errors
+    ///
+    /// Returns any read(2) error other than `EAGAIN`.
     pub fn next(&self) -> io::Result<Option<i32>> {
         let mut buffer = [0_u8; size_of::<libc::signalfd_siginfo>()];
         match rustix::io::read(&self.fd, &mut buffer) {
@@ -216,17 +253,26 @@ impl AsFd for SignalFd {
     }
 }
 
-/// Ignores a signal from now on.
+/// Sets the disposition of `signal` to `SIG_IGN`.
+///
+/// # Errors
+///
+/// Fails if `signal` is invalid, `SIGKILL` or `SIGSTOP`.
 pub fn ignore_signal(signal: i32) -> io::Result<()> {
-    // SAFETY: SIG_IGN runs no code of ours.
+    // SAFETY: `SIG_IGN` does not install a handler.
     let previous = unsafe { libc::signal(signal, libc::SIG_IGN) };
     if previous == libc::SIG_ERR { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// For every signal whose default action ends a process: makes it end the calling process with the code 128 +
-/// signal, until it executes another program.
+/// Installs a handler that exits with code 128 + N for each signal N that is fatal by default. The handlers
+/// last until the next exec.
 ///
-/// The first process of a pid namespace gets only signals for which it has a handler (pid_namespaces(7)).
+/// PID 1 of a namespace needs this, because it receives only signals for which it has a handler
+/// (pid_namespaces(7)).
+///
+/// # Errors
+///
+/// Fails if signal(2) rejects one of the signal numbers.
 pub fn end_on_signals() -> io::Result<()> {
     extern "C" fn end(signal: libc::c_int) {
         exit_now(128 + signal);
@@ -244,7 +290,7 @@ pub fn end_on_signals() -> io::Result<()> {
         libc::SIGURG,
         libc::SIGWINCH,
     ];
-    // The two signals in between belong to the C library.
+    // Signals 32 and 33 are reserved by libc.
     for signal in (1..=31).chain(34..=64).filter(|signal| !EXCLUDED_SIGNALS.contains(signal)) {
         // SAFETY: the handler only calls _exit(2), which is async-signal-safe.
         let previous =
@@ -256,14 +302,18 @@ pub fn end_on_signals() -> io::Result<()> {
     Ok(())
 }
 
-/// Gives every signal its default action, and unblocks all of them. Programs expect to start in this state.
+/// Restores the default action of all signals and unblocks them, as newly executed programs expect.
+///
+/// # Errors
+///
+/// Fails if the signal mask cannot be cleared.
 pub fn reset_signals() -> io::Result<()> {
     for signal in 1..=64 {
         if signal == libc::SIGKILL || signal == libc::SIGSTOP {
             continue;
         }
-        // SAFETY: SIG_DFL runs no code of ours. For the two numbers that the C library reserves, the call
-        // fails with EINVAL.
+        // SAFETY: `SIG_DFL` does not install a handler. The call fails harmlessly with `EINVAL` for the two
+        // signals that libc reserves.
         unsafe { libc::signal(signal, libc::SIG_DFL) };
     }
     // SAFETY: sigset_t is plain data, filled by sigemptyset before use.
@@ -275,20 +325,25 @@ pub fn reset_signals() -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Makes a command start with default actions and no blocked signals, whatever its parent has set.
+/// Configures `command` to start with default signal actions and an empty signal mask.
 ///
-/// The standard library passes on the parent's mask. So a child of a process that uses [`SignalFd`] would
-/// never receive these signals.
+/// The standard library preserves the parent's mask, so the child would otherwise never receive signals
+/// blocked by a [`SignalFd`].
 pub fn with_fresh_signals(command: &mut std::process::Command) -> &mut std::process::Command {
     use std::os::unix::process::CommandExt;
-    // SAFETY: between fork and exec only signal(2) and sigprocmask(2) are called, which are async-signal-safe.
+    // SAFETY: between fork and exec only signal(2) and sigprocmask(2) are called, which are
+    // async-signal-safe.
     unsafe { command.pre_exec(reset_signals) }
 }
 
-/// Makes a command inherit copies of these descriptors, under the numbers from 3 on.
+/// Passes duplicates of `fds` to `command` as file descriptors 3, 4 and so on.
+///
+/// # Errors
+///
+/// Fails if duplicating them would exceed the open file limit.
 pub fn with_descriptors(command: &mut std::process::Command, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
     use std::os::unix::process::CommandExt;
-    // The copies lie above the wanted numbers, so that placing one does not close another.
+    // Duplicate above the target range, so that dup2 cannot overwrite a source.
     let above = RawFd::try_from(3 + fds.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
     let copies = fds.iter().map(|fd| rustix::io::fcntl_dupfd_cloexec(fd, above));
     let copies = copies.collect::<Result<Vec<OwnedFd>, _>>()?;
@@ -298,7 +353,11 @@ pub fn with_descriptors(command: &mut std::process::Command, fds: &[BorrowedFd<'
     Ok(())
 }
 
-/// Sends a signal by pidfd. Any number that the kernel knows is allowed.
+/// Sends any signal, including a real-time signal, through a pidfd.
+///
+/// # Errors
+///
+/// Fails if the process no longer exists, `signal` is invalid, or permission is denied.
 pub fn signal(pidfd: BorrowedFd<'_>, signal: i32) -> io::Result<()> {
     // SAFETY: pidfd_send_signal takes a descriptor, a number and an optional pointer that is null here.
     let result = unsafe {
@@ -313,30 +372,38 @@ pub fn signal(pidfd: BorrowedFd<'_>, signal: i32) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Sends a signal to a process group. Any number that the kernel knows is allowed.
+/// Sends any signal, including a real-time signal, to a process group.
+///
+/// # Errors
+///
+/// Fails if the group does not exist, `signal` is invalid, or permission is denied.
 pub fn signal_group(group: i32, signal: i32) -> io::Result<()> {
-    // SAFETY: kill takes numbers only.
+    // SAFETY: kill takes only integer arguments.
     let result = unsafe { libc::kill(-group, signal) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Opens the pidfd of a process.
+/// Opens a pidfd for process `pid`.
+///
+/// # Errors
+///
+/// Fails if `pid` is invalid or the process does not exist.
 pub fn pidfd(pid: i32) -> io::Result<OwnedFd> {
     let pid = rustix::process::Pid::from_raw(pid).ok_or(io::ErrorKind::InvalidInput)?;
     Ok(rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty())?)
 }
 
-/// How a process ended.
+/// The exit status of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Termination {
-    /// It exited with this code.
+    /// The process exited with this code.
     Exited(i32),
-    /// This signal ended it.
+    /// The process was killed by this signal.
     Signaled(i32),
 }
 
 impl Termination {
-    /// The code that a shell returns: 128 + signal for a signal.
+    /// Returns the exit code as a shell reports it, which is 128 + N if killed by signal N.
     pub fn exit_code(self) -> i32 {
         match self {
             Termination::Exited(code) => code,
@@ -344,7 +411,7 @@ impl Termination {
         }
     }
 
-    /// The signal that ended it, if there was one.
+    /// Returns the signal that killed the process, if any.
     pub fn signal(self) -> Option<i32> {
         match self {
             Termination::Exited(_) => None,
@@ -356,13 +423,17 @@ impl Termination {
 /// Whether a wait blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WaitMode {
-    /// Wait until the child has ended.
+    /// Block until the child exits.
     Block,
-    /// Return `None` if the child still runs.
+    /// Return `None` if the child is still running.
     Poll,
 }
 
-/// Reaps a child by pid.
+/// Reaps the child `pid`. Returns `None` if polling and the child is still running.
+///
+/// # Errors
+///
+/// Fails if `pid` is not a child of the caller or has already been reaped.
 pub fn wait(pid: i32, waiting: WaitMode) -> io::Result<Option<Termination>> {
     use rustix::process::{Pid, WaitOptions, waitpid};
     let options = if waiting == WaitMode::Poll { WaitOptions::NOHANG } else { WaitOptions::empty() };
@@ -384,18 +455,18 @@ pub fn wait(pid: i32, waiting: WaitMode) -> io::Result<Option<Termination>> {
     }
 }
 
-/// Start time of a process in clock ticks since boot. Together with the pid, it identifies a process
-/// uniquely.
+/// Returns a process's start time in clock ticks since boot, which together with the PID identifies the
+/// process uniquely.
 ///
-/// `None` if there is no such process, or if all its threads have exited.
+/// Returns `None` if the process does not exist or all of its threads have exited.
 pub fn start_time(pid: i32) -> Option<u64> {
     let stat = pseudo_file::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     parse_start_time(&stat)
 }
 
 fn parse_start_time(stat: &str) -> Option<u64> {
-    // The name may contain spaces and parentheses. So the fields are counted from the last parenthesis
-    // (proc(5): state is 3, num_threads 20, starttime 22).
+    // The name may contain spaces and parentheses, so count fields from the last `)` (proc(5): state is field
+    // 3, num_threads 20, starttime 22).
     let mut fields = stat.get(stat.rfind(')')? + 2..)?.split(' ');
     let (state, threads) = (fields.next()?, fields.nth(16)?.parse::<u32>().ok()?);
     // The state is that of the main thread, which may exit long before the others.
@@ -405,20 +476,30 @@ fn parse_start_time(stat: &str) -> Option<u64> {
     fields.nth(1)?.parse().ok()
 }
 
-/// Sets the name of the calling thread that ps shows.
+/// Sets the calling thread's name, as shown by ps(1).
+///
+/// # Errors
+///
+/// Fails if prctl(2) is blocked, for example by a seccomp filter.
 pub fn set_name(name: &CStr) -> io::Result<()> {
     Ok(rustix::thread::set_name(name)?)
 }
 
-/// Makes this process the new parent of descendants that lose theirs (PR_SET_CHILD_SUBREAPER).
+/// Makes this process adopt its orphaned descendants (`PR_SET_CHILD_SUBREAPER`).
+///
+/// # Errors
+///
+/// Fails if prctl(2) is blocked, for example by a seccomp filter.
 pub fn become_subreaper() -> io::Result<()> {
-    // SAFETY: PR_SET_CHILD_SUBREAPER takes a number and touches no memory.
+    // SAFETY: `PR_SET_CHILD_SUBREAPER` takes only integer arguments.
     let result = unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Whether a signal to this process would be lost now. The first process of a pid namespace gets only signals
-/// for which it has a handler (pid_namespaces(7)), and a program that has just started has none yet.
+/// Returns whether the kernel would currently discard `signal` if it were sent to `pid`.
+///
+/// PID 1 of a namespace receives only signals for which it has a handler (pid_namespaces(7)), and a newly
+/// started process has not installed any yet.
 pub fn loses_signal(pid: i32, signal: i32) -> bool {
     let status = pseudo_file::read_to_string(format!("/proc/{pid}/status"));
     status.is_ok_and(|status| parse_loses_signal(&status, signal))
@@ -426,7 +507,7 @@ pub fn loses_signal(pid: i32, signal: i32) -> bool {
 
 fn parse_loses_signal(status: &str, signal: i32) -> bool {
     let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or("");
-    // The last id is the one in the process's own namespace.
+    // The last `NSpid` entry is the PID in the process's own namespace.
     if field("NSpid:").split_whitespace().skip(1).last() != Some("1")
         || matches!(signal, libc::SIGKILL | libc::SIGSTOP | ..=0 | 65..)
     {
@@ -440,14 +521,19 @@ fn parse_loses_signal(status: &str, signal: i32) -> bool {
     !["SigCgt:", "SigBlk:", "SigIgn:"].into_iter().any(among)
 }
 
-/// Hides /proc/self/{exe,fd,mem,…} from processes with fewer rights (PR_SET_DUMPABLE 0). An exec resets this.
+/// Makes the process non-dumpable until the next exec, which hides `/proc/self/{exe,fd,mem,…}` from less
+/// privileged processes.
+///
+/// # Errors
+///
+/// Fails if prctl(2) is blocked, for example by a seccomp filter.
 pub fn hide_from_ptrace() -> io::Result<()> {
-    // SAFETY: PR_SET_DUMPABLE takes a number and touches no memory.
+    // SAFETY: `PR_SET_DUMPABLE` takes only integer arguments.
     let result = unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 0, 0, 0, 0) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Returns unused memory of the allocator to the kernel.
+/// Releases free heap memory to the kernel.
 pub fn trim_heap() {
     // Only glibc needs this; other C libraries return memory by themselves.
     #[cfg(target_env = "gnu")]
@@ -457,12 +543,18 @@ pub fn trim_heap() {
     }
 }
 
-/// Takes the program's code out of the process's memory. The kernel maps again what runs, from its cache of the file. A large program
-/// needs most of its code only for its start.
+/// Drops file-backed code pages from the resident set.
+///
+/// A large executable runs most of its code only at startup. Pages that are still needed are faulted back in
+/// from the page cache.
+///
+/// # Errors
+///
+/// Fails if `/proc/self/maps` cannot be read or madvise(2) rejects a mapping.
 pub fn release_code_pages() -> io::Result<()> {
     let maps = std::fs::read_to_string("/proc/self/maps")?;
     for (start, end) in maps.lines().filter_map(code_of_file) {
-        // SAFETY: these pages are mapped from a file and cannot be written to, so the file has their whole content.
+        // SAFETY: the pages are read-only and file-backed, so they are reloaded with identical contents.
         let result = unsafe {
             libc::madvise(std::ptr::with_exposed_provenance_mut(start), end - start, libc::MADV_DONTNEED)
         };
@@ -473,7 +565,7 @@ pub fn release_code_pages() -> io::Result<()> {
     Ok(())
 }
 
-/// The addresses in a line of /proc/PID/maps (proc(5)), if it is code of a file.
+/// Returns the address range of a `/proc/PID/maps` line (proc(5)) if it is an executable file mapping.
 fn code_of_file(line: &str) -> Option<(usize, usize)> {
     let mut fields = line.split_ascii_whitespace();
     let (start, end) = fields.next()?.split_once('-')?;
@@ -482,16 +574,24 @@ fn code_of_file(line: &str) -> Option<(usize, usize)> {
     is_code.then_some((address(start)?, address(end)?))
 }
 
-/// Sets the domain name of the uts namespace.
+/// Sets the domain name of the current UTS namespace.
+///
+/// # Errors
+///
+/// Fails if `name` is longer than 64 bytes or the caller lacks `CAP_SYS_ADMIN`.
 pub fn set_domain_name(name: &str) -> io::Result<()> {
     Ok(rustix::system::setdomainname(name.as_bytes())?)
 }
 
-/// Opens an executable through a detached read-only mount. So a process that is started from it cannot be
-/// used to write to the file through /proc/PID/exe (CVE-2019-5736).
+/// Opens an executable through a detached read-only mount, so that it cannot be overwritten through
+/// `/proc/PID/exe` (CVE-2019-5736).
 ///
-/// A daemon can keep the descriptor and start `/proc/self/fd/N`. Then the program is already protected, and
-/// need not do this itself.
+/// A daemon can keep the file descriptor and execute `/proc/self/fd/N`, which saves each child from
+/// re-executing itself.
+///
+/// # Errors
+///
+/// Fails if `path` does not exist or the caller lacks `CAP_SYS_ADMIN`.
 pub fn read_only_executable(path: &Path) -> io::Result<OwnedFd> {
     use rustix::mount::{OpenTreeFlags, open_tree};
     let mount =
@@ -504,7 +604,11 @@ pub fn read_only_executable(path: &Path) -> io::Result<OwnedFd> {
     Ok(mount)
 }
 
-/// Whether the running program is on a read-only mount.
+/// Returns whether the current executable is on a read-only mount.
+///
+/// # Errors
+///
+/// Fails if `/proc/self/exe` is inaccessible.
 pub fn runs_from_read_only_mount() -> io::Result<bool> {
     let stat = rustix::fs::statvfs("/proc/self/exe")?;
     Ok(stat.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY))
@@ -554,7 +658,7 @@ mod tests {
         assert_eq!(code_of_file(&line("r-xp", "[vdso]")), None);
         let pages = || -> u64 {
             let rollup = std::fs::read_to_string("/proc/self/statm").unwrap();
-            // Resident pages that belong to files.
+            // The number of resident file-backed pages.
             rollup.split(' ').nth(2).unwrap().parse().unwrap()
         };
         let before = pages();

@@ -1,5 +1,7 @@
-//! Files whose content the kernel generates: those of /proc, /sys and the cgroup hierarchies. Their size is
-//! given as 0. So the standard library would start with 32 bytes, and need a dozen calls to read a table.
+//! Efficient reading of kernel-generated files in `/proc`, `/sys` and cgroupfs.
+//!
+//! These files report a size of 0, so the standard library would start with a 32-byte buffer and need a dozen
+//! system calls to read a table.
 
 use std::{io, path::Path};
 
@@ -8,10 +10,14 @@ use rustix::{
     fs::{Mode, OFlags},
 };
 
-/// Most files are shorter than this, and the kernel itself returns longer ones a page at a time.
+/// The read size. Most files are smaller, and the kernel returns larger ones one page at a time.
 const PAGE: usize = 4096;
 
 /// Reads a whole file.
+///
+/// # Errors
+///
+/// Fails if the file cannot be opened or read, or is not valid UTF-8.
 pub fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
     let file = rustix::fs::open(path.as_ref(), OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
     let mut bytes = Vec::with_capacity(PAGE);
@@ -23,7 +29,8 @@ pub fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
             Err(error) => return Err(error.into()),
         }
     }
-    String::from_utf8(bytes).map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "it is not UTF-8"))
+    String::from_utf8(bytes)
+        .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "file is not valid UTF-8"))
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Project quotas: a limit for everything in some folders, on ext4 and XFS (quotactl(2), ioctl_xfs_fsgetxattr(2)).
+//! Project quotas, which limit the size of directory trees on ext4 and XFS (quotactl(2),
+//! ioctl_xfs_fsgetxattr(2)).
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -28,7 +29,8 @@ const BLOCK: u64 = 1024;
 ///
 /// # Safety
 ///
-/// `data` must be at least as large as what the command reads or writes, and any bytes must be valid for it.
+/// `data` must be large enough for the structure that `command` reads or writes, and any bit pattern must be
+/// valid for `T`.
 unsafe fn control<T>(
     file: BorrowedFd<'_>,
     command: libc::c_int,
@@ -36,37 +38,45 @@ unsafe fn control<T>(
     data: &mut T,
 ) -> io::Result<()> {
     let command = command.cast_unsigned() << 8 | PROJECTS;
-    // SAFETY: the descriptor is open during the borrow, and the caller vouches for the data.
+    // SAFETY: `file` stays open during the call, and the caller guarantees that `data` suits the command.
     let result = unsafe {
         libc::syscall(libc::SYS_quotactl_fd, file.as_raw_fd(), command, project, std::ptr::from_mut(data))
     };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Whether the file system of a file enforces the limits of projects.
+/// Returns whether the filesystem containing `file` enforces project quotas.
 pub fn is_enforced(file: BorrowedFd<'_>) -> bool {
     let mut state = [0u16; 64];
-    // SAFETY: struct fs_quota_stat has 80 bytes. Its flags follow a byte and its padding.
+    // SAFETY: `state` is larger than the 80-byte `struct fs_quota_stat`, whose flags are at offset 2.
     unsafe { control(file, GET_STATE, 0, &mut state) }.is_ok() && state[1] & ENFORCED != 0
 }
 
 fn no_quota() -> libc::dqblk {
-    // SAFETY: dqblk has only numbers.
+    // SAFETY: `dqblk` contains only integers, so all zeros is a valid value.
     unsafe { std::mem::zeroed() }
 }
 
-/// Whether any file on the file system of this one belongs to a project.
+/// Returns whether `project` owns any inodes on the filesystem containing `file`.
+///
+/// # Errors
+///
+/// Fails if project quotas are not enabled or the caller lacks `CAP_SYS_ADMIN`.
 pub fn is_used(file: BorrowedFd<'_>, project: u32) -> io::Result<bool> {
     let mut quota = no_quota();
     // SAFETY: the command writes a dqblk.
     match unsafe { control(file, libc::Q_GETQUOTA, project, &mut quota) } {
-        // XFS has no record of a project that nobody has used.
+        // XFS returns `ENOENT` for a project that has never been used.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         other => other.map(|()| quota.dqb_curinodes > 0),
     }
 }
 
-/// Limits the bytes of a project on the file system of a file.
+/// Limits `project` to `bytes`, rounded up to whole KiB, on the filesystem containing `file`.
+///
+/// # Errors
+///
+/// Fails if project quotas are not enabled or the caller lacks `CAP_SYS_ADMIN`.
 pub fn limit(file: BorrowedFd<'_>, project: u32, bytes: u64) -> io::Result<()> {
     let mut quota = no_quota();
     quota.dqb_bhardlimit = bytes.div_ceil(BLOCK);
@@ -76,7 +86,11 @@ pub fn limit(file: BorrowedFd<'_>, project: u32, bytes: u64) -> io::Result<()> {
     unsafe { control(file, libc::Q_SETQUOTA, project, &mut quota) }
 }
 
-/// Gives a folder to a project, with all that will be made in it.
+/// Assigns `dir` to `project`. Files created in it afterward inherit the project.
+///
+/// # Errors
+///
+/// Fails if the filesystem does not support project IDs or the caller may not change them.
 pub fn assign(dir: BorrowedFd<'_>, project: u32) -> io::Result<()> {
     let call = |request, attributes: &mut Attributes| {
         // SAFETY: both requests take a struct fsxattr, which lives through the call.

@@ -1,4 +1,4 @@
-//! Resource limits by their names.
+//! Process resource limits (setrlimit(2)), looked up by name.
 
 use std::io;
 
@@ -9,7 +9,7 @@ use rustix::process::{Pid, Resource, Rlimit, prlimit, setrlimit};
 pub struct RlimitResource(Resource);
 
 impl RlimitResource {
-    /// The resource with this name, such as `RLIMIT_NOFILE`.
+    /// Looks up a resource by name, such as `RLIMIT_NOFILE`.
     pub fn from_name(name: &str) -> Option<RlimitResource> {
         Some(RlimitResource(match name {
             "RLIMIT_AS" => Resource::As,
@@ -32,12 +32,20 @@ impl RlimitResource {
         }))
     }
 
-    /// Sets both limits of the calling process; `u64::MAX` means unlimited.
+    /// Sets the calling process's soft and hard limits. `u64::MAX` means unlimited.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `soft` exceeds `hard`, or the caller may not raise the hard limit that far.
     pub fn set(self, soft: u64, hard: u64) -> io::Result<()> {
         Ok(setrlimit(self.0, bounds(soft, hard))?)
     }
 
-    /// Sets both limits of another process.
+    /// Sets the soft and hard limits of process `pid`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::set`], or if the process does not exist or may not be modified.
     pub fn set_for(self, pid: i32, soft: u64, hard: u64) -> io::Result<()> {
         let pid = Pid::from_raw(pid).ok_or(io::ErrorKind::InvalidInput)?;
         prlimit(Some(pid), self.0, bounds(soft, hard))?;

@@ -1,10 +1,12 @@
-//! A root is a directory whose content belongs to somebody else (a container, an archive). The kernel
-//! resolves every path below it as if the root were `/`, so neither `..` nor a symbolic link leads out.
+//! Confined access to untrusted directory trees, such as a container's root filesystem or an extracted
+//! archive.
 //!
-//! All paths are resolved by openat2(2) with `RESOLVE_IN_ROOT | RESOLVE_NO_MAGICLINKS`. Check and use are one
-//! system call. If somebody replaces a directory by a symlink meanwhile, the result is still within the root.
-//! Operations that change a name (create, remove, link …) resolve the parent in this way. Then they act on a
-//! single component relative to the parent's descriptor, and never follow a link in the last component.
+//! The kernel resolves each path as if the [`Root`] were `/`, using openat2(2) with
+//! `RESOLVE_IN_ROOT | RESOLVE_NO_MAGICLINKS`, so neither `..` nor a symlink can escape. Check and use happen
+//! in one system call, so this holds even if a directory is concurrently replaced with a symlink.
+//!
+//! Operations on directory entries (create, remove, link and so on) resolve the parent in this way, then act
+//! on the final component relative to the parent's file descriptor without following it.
 
 mod attributes;
 mod create;
@@ -27,11 +29,11 @@ pub use attributes::{
 pub use create::CreateAs;
 pub use removal::remove_tree_at;
 
-/// An operation beneath a root that failed.
+/// A failed operation on a path inside a [`Root`].
 #[derive(Debug, thiserror::Error)]
 pub enum RootError {
-    /// The kernel refused the operation.
-    #[error("{operation} {} beneath {}", path.display(), root.display())]
+    /// A system call failed.
+    #[error("failed to {operation} {} beneath {}", path.display(), root.display())]
     Refused {
         /// The failed action ("open", "create directory" …).
         operation: &'static str,
@@ -39,12 +41,12 @@ pub enum RootError {
         path: PathBuf,
         /// The path of the root on the host.
         root: PathBuf,
-        /// The kernel's answer.
+        /// The underlying system call error.
         #[source]
         source: io::Error,
     },
     /// The path has no last component that could be created or removed (it is empty, or ends in `..`).
-    #[error("{operation} {} beneath {}: the path names no entry", path.display(), root.display())]
+    #[error("cannot {operation} {} beneath {}: the path has no file name", path.display(), root.display())]
     NoName {
         /// The failed action.
         operation: &'static str,
@@ -56,7 +58,8 @@ pub enum RootError {
 }
 
 impl RootError {
-    /// The kind of the kernel's answer; [`io::ErrorKind::InvalidInput`] for a path without a name.
+    /// Returns the underlying error's kind, or [`io::ErrorKind::InvalidInput`] for a path without a file
+    /// name.
     pub fn kind(&self) -> io::ErrorKind {
         match self {
             RootError::Refused { source, .. } => source.kind(),
@@ -64,7 +67,7 @@ impl RootError {
         }
     }
 
-    /// The error number of the kernel's answer.
+    /// Returns the OS error number, if any.
     pub fn raw_os_error(&self) -> Option<i32> {
         match self {
             RootError::Refused { source, .. } => source.raw_os_error(),
@@ -82,28 +85,31 @@ impl From<RootError> for io::Error {
 /// Result of an operation beneath a root.
 pub type Result<T> = std::result::Result<T, RootError>;
 
-/// Whether a link in the last component of a path is followed (within the root), or is itself the object.
+/// Whether to follow a symlink in the final path component.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Links {
-    /// Follow it, as open(2) does.
+    /// Follow the symlink within the root, like open(2).
     Follow,
-    /// Use the link itself, like lstat(2).
+    /// Operate on the symlink itself, like lstat(2).
     Keep,
 }
 
-/// A directory that is the root of all paths given to it; see the module's documentation.
+/// A directory handle that confines all path resolution to that directory.
 #[derive(Debug)]
 pub struct Root {
     fd: OwnedFd,
     path: PathBuf,
 }
 
-/// How often a resolution is repeated if the tree changes during it (openat2(2), EAGAIN).
+/// Retry limit for when openat2(2) fails with `EAGAIN` because the tree changed during resolution.
 const RACE_RETRIES: usize = 128;
 
 impl Root {
-    /// Opens `path` as a root. It is a trusted path on the host, and links are followed. Fails if it is not a
-    /// directory.
+    /// Opens the trusted host path `path` as a root, following symlinks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` does not exist, is inaccessible or is not a directory.
     pub fn open(path: impl AsRef<Path>) -> Result<Root> {
         let path = path.as_ref();
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -121,21 +127,29 @@ impl Root {
         Root { fd, path: path.into() }
     }
 
-    /// A second handle for the same root.
+    /// Duplicates the handle.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the open file limit is reached.
     pub fn try_clone(&self) -> Result<Root> {
         let fd = self.fd.try_clone().map_err(|source| self.refused("duplicate", Path::new("/"), source))?;
         Ok(Root { fd, path: self.path.clone() })
     }
 
-    /// The directory at `path` beneath this root, as a root of its own. Links are followed within this root.
+    /// Opens the directory at `path` as a new root, following symlinks within this root.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` cannot be resolved or is not a directory.
     pub fn subroot(&self, path: impl AsRef<Path>) -> Result<Root> {
         let path = path.as_ref();
         let fd = self.resolve("open root", path, OFlags::PATH | OFlags::DIRECTORY, Mode::empty())?;
         Ok(Root { fd, path: self.path.join(strip_root(path)) })
     }
 
-    /// The path of the root on the host, as it was given when it was opened. It is for messages only; do not
-    /// join paths to it.
+    /// Returns the host path that the root was opened with. Use it only in messages: joining paths to it
+    /// bypasses confinement.
     pub fn host_path(&self) -> &Path {
         &self.path
     }
@@ -164,8 +178,8 @@ impl Root {
         let mut tries = 0;
         loop {
             match open_in_root(self.fd.as_fd(), path, flags, mode, rule) {
-                // A rename somewhere in the system interfered with the resolution of `..`. The manual says to
-                // try again.
+                // A concurrent rename anywhere on the system can interfere with resolving `..`. openat2(2)
+                // advises retrying.
                 Err(Errno::AGAIN) if tries < RACE_RETRIES => tries += 1,
                 Err(Errno::INTR) => {}
                 Err(errno) => return Err(self.refused(operation, path, errno)),
@@ -174,28 +188,40 @@ impl Root {
         }
     }
 
-    /// Opens with the given flags. Links are followed within the root unless the flags contain
-    /// `OFlags::NOFOLLOW`. `mode` matters only if the flags create a file.
+    /// Opens `path` with `flags`, following symlinks within the root unless `OFlags::NOFOLLOW` is set. `mode`
+    /// applies only if a file is created.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` cannot be resolved, traverses a procfs magic link, or cannot be opened with `flags`.
     pub fn open_with(&self, path: impl AsRef<Path>, flags: OFlags, mode: u32) -> Result<OwnedFd> {
         self.resolve("open", path.as_ref(), flags, Mode::from_raw_mode(mode))
     }
 
-    /// Opens a regular file for reading. Anything else is refused (EINVAL) without being opened, because
-    /// opening a device may already have an effect, such as starting a watchdog.
+    /// Opens a regular file for reading.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` cannot be resolved or read. Other file types fail with `EINVAL` without being opened,
+    /// because opening a device can have side effects such as arming a watchdog.
     pub fn open_file(&self, path: impl AsRef<Path>) -> Result<File> {
         self.open_regular(path.as_ref(), Links::Follow)
     }
 
-    /// As [`Root::open_file`], with a choice for links in the last component.
+    /// Opens a regular file for reading, following a final symlink only if `links` allows it.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Root::open_file`], or with `EXDEV` if reopening through `/proc` yields a different file.
     pub fn open_regular(&self, path: &Path, links: Links) -> Result<File> {
         let place = self.open_path(path, links)?;
         let stat = rustix::fs::fstat(&place).map_err(|errno| self.refused("stat", path, errno))?;
         if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
             return Err(self.refused("open", path, Errno::INVAL));
         }
-        // This opens the object that was checked, even if its name now belongs to another one. In a container
-        // whose /proc is a folder of its image, this path could lead anywhere: to a fifo without a writer, or
-        // to another file.
+        // Reopen the checked inode through /proc, in case the path was replaced. If /proc is an ordinary
+        // directory from the container's image, this could reach a FIFO or another file, so avoid blocking
+        // and compare inodes.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         match rustix::fs::open(proc_path(place.as_fd()), flags, Mode::empty()) {
             Ok(file) => {
@@ -205,8 +231,7 @@ impl Root {
                 }
                 Ok(File::from(file))
             }
-            // In a container without /proc, the file is opened by its name. The container's own device rules
-            // still apply there.
+            // Without /proc, fall back to opening by path. The container's device rules still apply.
             Err(Errno::NOENT) => {
                 let last = if links == Links::Keep { OFlags::NOFOLLOW } else { OFlags::empty() };
                 let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | last;
@@ -217,23 +242,40 @@ impl Root {
     }
 
     /// Opens a directory for listing and for operations relative to it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` cannot be resolved or is not a readable directory.
     pub fn open_dir(&self, path: impl AsRef<Path>) -> Result<OwnedFd> {
         self.resolve("open directory", path.as_ref(), OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty())
     }
 
-    /// A descriptor for the object that gives no access to its content (`O_PATH`).
+    /// Opens `path` with `O_PATH`, which gives no access to its contents.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` cannot be resolved within the root.
     pub fn open_path(&self, path: impl AsRef<Path>, links: Links) -> Result<OwnedFd> {
         let flags = if links == Links::Keep { OFlags::PATH | OFlags::NOFOLLOW } else { OFlags::PATH };
         self.resolve("open", path.as_ref(), flags, Mode::empty())
     }
 
-    /// The same in a directory that was never the root for those who wrote its links. A path or a link that is absolute or
-    /// leads above it fails with [`io::ErrorKind::CrossesDevices`] (`RESOLVE_BENEATH`).
+    /// Opens `path` with `O_PATH` and `RESOLVE_BENEATH`, for trees whose symlinks were not written with this
+    /// directory as `/`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` cannot be resolved. The kind is [`io::ErrorKind::CrossesDevices`] if the path or a
+    /// symlink is absolute or escapes the root.
     pub fn open_beneath(&self, path: impl AsRef<Path>) -> Result<OwnedFd> {
         self.resolve_by(ResolveFlags::BENEATH, "open", path.as_ref(), OFlags::PATH, Mode::empty())
     }
 
-    /// Creates a file that must not exist yet, open for reading and writing.
+    /// Creates a new file and opens it for reading and writing.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` already exists or has no file name, or its parent is missing or not writable.
     pub fn create_new(&self, path: impl AsRef<Path>, mode: u32) -> Result<File> {
         let path = path.as_ref();
         let (dir, name) = self.parent("create", path)?;
@@ -248,8 +290,13 @@ impl Root {
             .map_err(|errno| self.refused("create", path, errno))
     }
 
-    /// Creates a file, or truncates an existing regular one, and opens it for reading and writing. Links are
-    /// followed within the root. An existing fifo or device is refused, not opened.
+    /// Creates or truncates a regular file and opens it for reading and writing, following symlinks within
+    /// the root.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be opened or truncated, or if `path` exists with another type, such as a FIFO
+    /// or device.
     pub fn create(&self, path: impl AsRef<Path>, mode: u32) -> Result<File> {
         let path = path.as_ref();
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::NONBLOCK | OFlags::NOCTTY;
@@ -262,9 +309,12 @@ impl Root {
         Ok(File::from(fd))
     }
 
-    /// The descriptor of the directory that contains `path`, and the name of the last component. The parents
-    /// are resolved within the root. The name is a single component, so `*at` calls with both values are
-    /// safe.
+    /// Opens the parent directory of `path` and returns it with the final component. The pair is safe to pass
+    /// to `*at` system calls.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` has no file name or its parent cannot be opened.
     pub fn parent_of(&self, path: impl AsRef<Path>) -> Result<(OwnedFd, OsString)> {
         self.parent("open parent of", path.as_ref())
     }
@@ -277,7 +327,11 @@ impl Root {
         Ok((dir, name.to_os_string()))
     }
 
-    /// Creates one directory.
+    /// Creates a directory.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` already exists or has no file name, or its parent is missing or not writable.
     pub fn mkdir(&self, path: impl AsRef<Path>, mode: u32) -> Result<()> {
         let path = path.as_ref();
         let (dir, name) = self.parent("create directory", path)?;
@@ -285,8 +339,12 @@ impl Root {
             .map_err(|errno| self.refused("create directory", path, errno))
     }
 
-    /// Creates a directory and its missing parents, each with `mode` (minus the umask), and opens it.
-    /// Existing directories do not change. Links to directories within the root are followed.
+    /// Creates a directory and any missing parents with `mode` (subject to the umask), and opens it. Existing
+    /// directories are left unchanged, and symlinks are followed within the root.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a component is not a directory, is a dangling symlink or cannot be created.
     pub fn mkdir_all(&self, path: impl AsRef<Path>, mode: u32) -> Result<OwnedFd> {
         let path = path.as_ref();
         match self.open_dir(path) {
@@ -299,14 +357,18 @@ impl Root {
             self.mkdir_all(parent, mode)?;
         }
         match self.mkdir(path, mode) {
-            // Somebody else may have been faster. The call below fails if the object is not a directory.
+            // Tolerate concurrent creation. `open_dir` fails below if the entry is not a directory.
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }
         self.open_dir(path)
     }
 
-    /// Creates a symbolic link with the given content.
+    /// Creates a symlink at `path` that points to `target`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` already exists or has no file name, or its parent is missing or not writable.
     pub fn symlink(&self, target: impl AsRef<OsStr>, path: impl AsRef<Path>) -> Result<()> {
         let path = path.as_ref();
         let (dir, name) = self.parent("create symbolic link", path)?;
@@ -314,8 +376,13 @@ impl Root {
             .map_err(|errno| self.refused("create symbolic link", path, errno))
     }
 
-    /// Creates a hard link to an existing object. Both names are beneath this root. If the object is a
-    /// symbolic link, the link itself is linked.
+    /// Creates a hard link at `path` to `existing`, both inside the root. If `existing` is a symlink, it is
+    /// not followed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `existing` is missing or a directory, `path` cannot be created, or the two are on different
+    /// mounts.
     pub fn hardlink(&self, existing: impl AsRef<Path>, path: impl AsRef<Path>) -> Result<()> {
         let path = path.as_ref();
         let (from_dir, from_name) = self.parent("link", existing.as_ref())?;
@@ -324,7 +391,11 @@ impl Root {
             .map_err(|errno| self.refused("link", path, errno))
     }
 
-    /// Renames an object. Both names are beneath this root.
+    /// Renames `from` to `to`, both inside the root.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `from` is missing, `to` cannot be created or replaced, or the two are on different mounts.
     pub fn rename(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<()> {
         let to = to.as_ref();
         let (from_dir, from_name) = self.parent("rename", from.as_ref())?;
@@ -333,8 +404,12 @@ impl Root {
             .map_err(|errno| self.refused("rename", to, errno))
     }
 
-    /// Creates a device node, fifo, socket or empty file. `device` matters only for devices. Devices other
-    /// than the overlay whiteout (character 0:0) need CAP_MKNOD.
+    /// Creates a device node, FIFO, socket or empty file. `device` is used only for device nodes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` exists or its parent is missing. Device nodes other than an overlay whiteout
+    /// (character device 0:0) also require `CAP_MKNOD`.
     pub fn mknod(&self, path: impl AsRef<Path>, kind: FileType, mode: u32, device: u64) -> Result<()> {
         let path = path.as_ref();
         let (dir, name) = self.parent("create node", path)?;
@@ -342,7 +417,11 @@ impl Root {
             .map_err(|errno| self.refused("create node", path, errno))
     }
 
-    /// Removes a name that is not a directory.
+    /// Removes a file or symlink.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` is missing or a directory, or its parent is not writable.
     pub fn unlink(&self, path: impl AsRef<Path>) -> Result<()> {
         let path = path.as_ref();
         let (dir, name) = self.parent("remove", path)?;
@@ -351,6 +430,10 @@ impl Root {
     }
 
     /// Removes an empty directory.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` is missing, is not an empty directory, or is a mount point.
     pub fn rmdir(&self, path: impl AsRef<Path>) -> Result<()> {
         let path = path.as_ref();
         let (dir, name) = self.parent("remove directory", path)?;
@@ -358,8 +441,12 @@ impl Root {
             .map_err(|errno| self.refused("remove directory", path, errno))
     }
 
-    /// Removes the object at `path`, with its whole tree if it is a directory. It is not an error if there is
-    /// none. Links are removed, not followed. Other file systems that are mounted inside are refused (EBUSY).
+    /// Recursively removes `path` without following symlinks. Succeeds if it does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` has no file name or an entry cannot be removed. A mount point in the tree causes
+    /// `EBUSY`.
     pub fn remove_all(&self, path: impl AsRef<Path>) -> Result<()> {
         let path = path.as_ref();
         let (dir, name) = match self.parent("remove", path) {
@@ -369,7 +456,11 @@ impl Root {
         remove_tree_at(dir.as_fd(), &name).map_err(|source| self.refused("remove", path, source))
     }
 
-    /// The content of a symbolic link.
+    /// Returns the target of a symlink.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` cannot be resolved or is not a symlink.
     pub fn readlink(&self, path: impl AsRef<Path>) -> Result<PathBuf> {
         let path = path.as_ref();
         let (dir, name) = self.parent("read link", path)?;
@@ -378,40 +469,60 @@ impl Root {
         Ok(PathBuf::from(OsString::from_vec(target.into_bytes())))
     }
 
-    /// The attributes of an object.
+    /// Returns the metadata of the file at `path`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` cannot be resolved within the root.
     pub fn stat(&self, path: impl AsRef<Path>, links: Links) -> Result<Stat> {
         let path = path.as_ref();
         let fd = self.open_path(path, links)?;
         rustix::fs::fstat(&fd).map_err(|errno| self.refused("stat", path, errno))
     }
 
-    /// Whether an object has this name. A dangling link counts.
+    /// Returns whether `path` exists, even as a dangling symlink.
     pub fn exists(&self, path: impl AsRef<Path>) -> bool {
         self.open_path(path, Links::Keep).is_ok()
     }
 
-    /// The names in a directory, without `.` and `..`, sorted by bytes.
+    /// Lists a directory's entries in byte order, excluding `.` and `..`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` cannot be resolved or is not a readable directory.
     pub fn read_dir(&self, path: impl AsRef<Path>) -> Result<Vec<OsString>> {
         let path = path.as_ref();
         let fd = self.open_dir(path)?;
         list_dir(fd.as_fd()).map_err(|source| self.refused("list", path, source))
     }
 
-    /// The names of the extended attributes of an object.
+    /// Lists the names of a file's extended attributes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` cannot be resolved, and otherwise like [`list_xattrs`].
     pub fn list_xattrs(&self, path: impl AsRef<Path>, links: Links) -> Result<Vec<OsString>> {
         let path = path.as_ref();
         let fd = self.open_path(path, links)?;
         list_xattrs(fd.as_fd()).map_err(|source| self.refused("list extended attributes of", path, source))
     }
 
-    /// The value of one extended attribute; `None` if the object has no such attribute.
+    /// Returns the value of an extended attribute, or `None` if it is not set.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` cannot be resolved, and otherwise like [`get_xattr`].
     pub fn get_xattr(&self, path: impl AsRef<Path>, links: Links, name: &OsStr) -> Result<Option<Vec<u8>>> {
         let path = path.as_ref();
         let fd = self.open_path(path, links)?;
         get_xattr(fd.as_fd(), name).map_err(|source| self.refused("read extended attribute of", path, source))
     }
 
-    /// Sets one extended attribute.
+    /// Sets an extended attribute.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` cannot be resolved, and otherwise like [`set_xattr`].
     pub fn set_xattr(&self, path: impl AsRef<Path>, links: Links, name: &OsStr, value: &[u8]) -> Result<()> {
         let path = path.as_ref();
         let fd = self.open_path(path, links)?;
@@ -419,22 +530,33 @@ impl Root {
             .map_err(|source| self.refused("set extended attribute of", path, source))
     }
 
-    /// Sets owner and group. The kernel also clears set-user-id bits, so set the mode afterwards.
+    /// Changes a file's owner and group. This clears the set-user-ID bit, so set the mode afterward.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` cannot be resolved, and otherwise like [`set_owner`].
     pub fn chown(&self, path: impl AsRef<Path>, links: Links, owner: Owner) -> Result<()> {
         let path = path.as_ref();
         let fd = self.open_path(path, links)?;
         set_owner(fd.as_fd(), owner).map_err(|source| self.refused("change owner of", path, source))
     }
 
-    /// Sets the permission bits of the object at `path`. Links are followed, because a link has no mode of
-    /// its own.
+    /// Changes a file's permission bits. Always follows symlinks, which have no mode of their own.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` cannot be resolved, and otherwise like [`set_mode`].
     pub fn chmod(&self, path: impl AsRef<Path>, mode: u32) -> Result<()> {
         let path = path.as_ref();
         let fd = self.open_path(path, Links::Follow)?;
         set_mode(fd.as_fd(), mode).map_err(|source| self.refused("change mode of", path, source))
     }
 
-    /// Sets the times of access and of modification.
+    /// Sets a file's access and modification times, in that order.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` cannot be resolved, and otherwise like [`set_times`].
     pub fn set_times(&self, path: impl AsRef<Path>, links: Links, times: (FileTime, FileTime)) -> Result<()> {
         let path = path.as_ref();
         let fd = self.open_path(path, links)?;
@@ -462,12 +584,16 @@ fn open_in_root(
 ) -> rustix::io::Result<OwnedFd> {
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
     let resolve = rule | ResolveFlags::NO_MAGICLINKS;
-    // Unlike openat, openat2 refuses a mode if nothing is created.
+    // Unlike openat, openat2 rejects a nonzero mode unless a file is being created.
     let mode = if flags.intersects(OFlags::CREATE | OFlags::TMPFILE) { mode } else { Mode::empty() };
     rustix::fs::openat2(root, path, flags | OFlags::CLOEXEC, mode, resolve)
 }
 
-/// The names in an open directory, without `.` and `..`, sorted by bytes.
+/// Lists an open directory's entries in byte order, excluding `.` and `..`.
+///
+/// # Errors
+///
+/// Fails if `dir` is not a readable directory.
 pub fn list_dir(dir: BorrowedFd<'_>) -> io::Result<Vec<OsString>> {
     let mut names = Vec::new();
     for entry in Dir::read_from(dir)? {

@@ -1,29 +1,34 @@
-//! How the kernel schedules a process: policy, I/O priority, CPUs, memory nodes, execution domain.
+//! Process scheduling attributes: policy, I/O priority, CPU affinity, NUMA memory policy and personality.
 
 use std::{io, ops::RangeInclusive};
 
-/// I/O priority of the calling process (ioprio_set(2)); class 1 real-time, 2 best effort, 3 idle.
+/// Sets the calling process's I/O priority (ioprio_set(2)). `class` is 1 for real-time, 2 for best-effort or
+/// 3 for idle.
+///
+/// # Errors
+///
+/// Fails if the class or priority is invalid, or an unprivileged caller requests the real-time class.
 pub fn set_io_priority(class: u16, priority: u16) -> io::Result<()> {
     // IOPRIO_WHO_PROCESS is 1 and IOPRIO_CLASS_SHIFT 13 (linux/ioprio.h).
     let value = (libc::c_int::from(class) << 13) | libc::c_int::from(priority);
-    // SAFETY: ioprio_set takes only numbers.
+    // SAFETY: ioprio_set takes only integer arguments.
     let result = unsafe { libc::syscall(libc::SYS_ioprio_set, 1, 0, value) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Parameters of [`set_scheduler`], as sched_setattr(2) has them.
+/// Parameters for [`set_scheduler`], laid out as `struct sched_attr` (sched_setattr(2)).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct SchedulerAttributes {
     /// Size of this structure. [`set_scheduler`] fills it in.
     pub size: u32,
-    /// SCHED_OTHER 0, FIFO 1, RR 2, BATCH 3, IDLE 5, DEADLINE 6.
+    /// The `SCHED_*` policy: 0 `OTHER`, 1 `FIFO`, 2 `RR`, 3 `BATCH`, 5 `IDLE` or 6 `DEADLINE`.
     pub policy: u32,
-    /// SCHED_FLAG_*.
+    /// A mask of `SCHED_FLAG_*` values.
     pub flags: u64,
-    /// Nice value.
+    /// The nice value, from -20 to 19.
     pub nice: i32,
-    /// Static priority.
+    /// The static priority for `SCHED_FIFO` and `SCHED_RR`.
     pub priority: u32,
     /// Deadline scheduling: runtime in nanoseconds.
     pub runtime: u64,
@@ -33,7 +38,11 @@ pub struct SchedulerAttributes {
     pub period: u64,
 }
 
-/// CPU scheduling of the calling thread (sched_setattr(2)).
+/// Sets the calling thread's CPU scheduling policy (sched_setattr(2)).
+///
+/// # Errors
+///
+/// Fails if the attributes are invalid, require a missing `CAP_SYS_NICE`, or fail deadline admission control.
 pub fn set_scheduler(mut attributes: SchedulerAttributes) -> io::Result<()> {
     attributes.size = size_of::<SchedulerAttributes>() as u32;
     // SAFETY: the structure has the layout of the first version of sched_attr and lives through the call.
@@ -47,11 +56,13 @@ pub struct BitList {
     words: Vec<u64>,
 }
 
-/// Largest number in a [`BitList`]: the maximum of the kernel's configuration (NR_CPUS, CONFIG_NODES_SHIFT).
+/// The largest index in a [`BitList`], matching the kernel's configuration limits (`NR_CPUS`,
+/// `CONFIG_NODES_SHIFT`).
 const MAX_BIT: usize = 8191;
 
 impl BitList {
-    /// Parses the format of cpuset(7), without strides; `None` for anything else, and for numbers above 8191.
+    /// Parses the cpuset(7) list format, without strides. Returns `None` for invalid input or numbers
+    /// above 8191.
     pub fn parse(text: &str) -> Option<BitList> {
         let mut list = BitList::default();
         for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
@@ -67,7 +78,7 @@ impl BitList {
         self.words[number / 64] |= 1 << (number % 64);
     }
 
-    /// The bits, with the lowest byte first, and without zero bytes at the end.
+    /// Returns the bit mask as little-endian bytes, without trailing zero bytes.
     pub fn bytes(&self) -> impl Iterator<Item = u8> {
         let mut bytes: Vec<u8> = self.words.iter().flat_map(|word| word.to_le_bytes()).collect();
         let length = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
@@ -75,7 +86,7 @@ impl BitList {
         bytes.into_iter()
     }
 
-    /// The numbers in ascending order.
+    /// Iterates over the numbers in ascending order.
     pub fn numbers(&self) -> impl Iterator<Item = u32> {
         let bits = (0_u32..)
             .zip(&self.words)
@@ -83,7 +94,7 @@ impl BitList {
         bits.filter(|(_, rest)| rest & 1 == 1).map(|(number, _)| number)
     }
 
-    /// Whether the list is empty.
+    /// Returns whether the list is empty.
     pub fn is_empty(&self) -> bool {
         self.words.is_empty()
     }
@@ -97,6 +108,10 @@ fn range(text: &str) -> Option<RangeInclusive<usize>> {
 }
 
 /// Sets the CPUs on which the calling thread may run (sched_setaffinity(2)).
+///
+/// # Errors
+///
+/// Fails if `cpus` contains no online CPU that the thread's cpuset allows.
 pub fn set_affinity(cpus: &BitList) -> io::Result<()> {
     let size = cpus.words.len() * size_of::<u64>();
     // SAFETY: the kernel reads `size` bytes of the words, which live through the call. On the architectures
@@ -105,14 +120,21 @@ pub fn set_affinity(cpus: &BitList) -> io::Result<()> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Lets the calling thread run on every CPU that its cpuset allows, whatever affinity it inherited. The
-/// kernel itself removes the other CPUs.
+/// Clears any inherited affinity, so that the calling thread may run on every CPU in its cpuset.
+///
+/// # Errors
+///
+/// Fails if sched_setaffinity(2) is blocked, for example by a seccomp filter.
 pub fn reset_affinity() -> io::Result<()> {
     set_affinity(&BitList { words: vec![u64::MAX; (MAX_BIT + 1) / 64] })
 }
 
-/// Sets the memory policy of the calling thread (set_mempolicy(2)): MPOL_* of linux/mempolicy.h with MPOL_F_*
-/// flags.
+/// Sets the calling thread's NUMA memory policy (set_mempolicy(2)). `mode` combines an `MPOL_*` value with
+/// `MPOL_F_*` flags (linux/mempolicy.h).
+///
+/// # Errors
+///
+/// Fails if `mode` is invalid, `nodes` is invalid for that mode, or the kernel lacks NUMA support.
 pub fn set_memory_policy(mode: u32, nodes: &BitList) -> io::Result<()> {
     // The kernel expects the number of bits plus one (BUGS of set_mempolicy(2)). Without nodes it expects a
     // null pointer.
@@ -126,8 +148,12 @@ pub fn set_memory_policy(mode: u32, nodes: &BitList) -> io::Result<()> {
 }
 
 /// Sets the execution domain of the calling process (personality(2)).
+///
+/// # Errors
+///
+/// Fails if the kernel does not support `domain`.
 pub fn set_personality(domain: u32) -> io::Result<()> {
-    // SAFETY: personality takes only a number.
+    // SAFETY: personality takes only an integer argument.
     let result = unsafe { libc::personality(libc::c_ulong::from(domain)) };
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }

@@ -1,9 +1,9 @@
-//! System call filters: a policy of rules by name, which is compiled to classic BPF and loaded (seccomp(2)).
+//! Seccomp filters: compiles a policy of named system call rules to classic BPF and loads it (seccomp(2)).
 //!
-//! For each architecture, the numbers of the calls form ranges with one decision each, and a binary search
-//! finds the range. So a call takes about ten instructions, while a linear filter has hundreds. The filter
-//! also loads in a twentieth of the time, because the kernel runs it once for every number to build its
-//! bitmap of allowed calls.
+//! For each architecture, system call numbers are grouped into ranges with the same decision, and the filter
+//! finds the range by binary search. A call therefore costs about ten instructions, compared with hundreds in
+//! a linear filter. Loading is also 20 times faster, because the kernel runs the filter for every number to
+//! build its bitmap of allowed calls.
 
 mod multiplexed;
 mod program;
@@ -18,7 +18,7 @@ use std::{
 pub use program::{CallData, Program};
 use program::{Fragment, Width, decide};
 
-/// The result of a filter for a call.
+/// The action that a filter takes on a system call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// Kill the process.
@@ -35,12 +35,12 @@ pub enum Action {
     Allow,
     /// Allow the call, and log it.
     Log,
-    /// Ask the listener.
+    /// Forward the call to the user-space notification listener.
     Notify,
 }
 
 impl Action {
-    /// The return value of the filter, as in linux/seccomp.h.
+    /// Returns the `SECCOMP_RET_*` value (linux/seccomp.h).
     pub fn code(self) -> u32 {
         match self {
             Action::KillProcess => 0x8000_0000,
@@ -55,20 +55,20 @@ impl Action {
     }
 }
 
-/// An architecture whose calls a policy covers.
+/// A system call ABI that a policy can cover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Architecture {
-    /// 64 bit x86.
+    /// 64-bit x86.
     X86_64,
-    /// 32 bit x86.
+    /// 32-bit x86.
     X86,
-    /// 32 bit pointers on 64 bit x86.
+    /// The x32 ABI: x86-64 with 32-bit pointers.
     X32,
-    /// 64 bit ARM.
+    /// 64-bit ARM.
     Aarch64,
 }
 
-/// The bit that marks the calls of x32 (asm/unistd.h).
+/// The bit that is set in x32 system call numbers (asm/unistd.h).
 const X32_BIT: u32 = 0x4000_0000;
 
 impl Architecture {
@@ -76,8 +76,8 @@ impl Architecture {
     pub const NATIVE: Architecture =
         if cfg!(target_arch = "aarch64") { Architecture::Aarch64 } else { Architecture::X86_64 };
 
-    /// The architecture with this name in the OCI specification, such as `SCMP_ARCH_X86_64`; `None` if there
-    /// is no table for it here.
+    /// Looks up an architecture by its OCI name, such as `SCMP_ARCH_X86_64`. Returns `None` if it is
+    /// unsupported.
     pub fn from_name(name: &str) -> Option<Architecture> {
         Some(match name {
             "SCMP_ARCH_X86_64" => Architecture::X86_64,
@@ -88,13 +88,13 @@ impl Architecture {
         })
     }
 
-    /// The names of the calls of all architectures.
+    /// Returns the system call names of all supported architectures.
     pub fn names() -> impl Iterator<Item = &'static str> {
         table::TABLE.iter().map(|row| row.0)
     }
 
-    /// How much of an argument is compared. Arguments of 32 bit programs have only 32 bits, and so does the
-    /// `-1` in a profile for them.
+    /// Returns the width at which arguments are compared. On 32-bit ABIs, both arguments and profile values
+    /// such as `-1` are truncated to 32 bits.
     fn width(self) -> Width {
         match self {
             Architecture::X86 | Architecture::X32 => Width::Low,
@@ -102,7 +102,7 @@ impl Architecture {
         }
     }
 
-    /// AUDIT_ARCH_* of linux/audit.h.
+    /// Returns the `AUDIT_ARCH_*` value (linux/audit.h).
     fn audit(self) -> u32 {
         match self {
             Architecture::X86_64 | Architecture::X32 => 0xC000_003E,
@@ -111,7 +111,7 @@ impl Architecture {
         }
     }
 
-    /// Number of a call; `None` if the architecture does not have it.
+    /// Returns the number of system call `name`, or `None` if this architecture lacks it.
     pub fn number(self, name: &str) -> Option<u32> {
         self.number_in(table::find(name)?)
     }
@@ -150,7 +150,7 @@ pub enum Comparison {
 /// A condition on one argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Condition {
-    /// Number of the argument, 0 to 5.
+    /// The argument index, from 0 to 5.
     pub argument: u8,
     /// The kind of comparison.
     pub comparison: Comparison,
@@ -158,51 +158,54 @@ pub struct Condition {
     pub value: u64,
 }
 
-/// The action for some calls if all conditions are true.
+/// A rule that applies an action to a set of system calls.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
-    /// Names of the calls. Names that an architecture does not have are ignored there.
+    /// The system call names. Names unknown on an architecture are ignored for that architecture.
     pub names: Vec<String>,
-    /// The action.
+    /// The action to take when the rule matches.
     pub action: Action,
-    /// All of them must be true. Without any, the rule always applies.
+    /// Argument conditions that must all hold. An empty list always matches.
     pub conditions: Vec<Condition>,
 }
 
-/// A filter before it is compiled.
+/// An uncompiled seccomp filter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
     /// The action for calls without a matching rule.
     pub default: Action,
-    /// The covered architectures. A call of another one kills the process.
+    /// The allowed architectures; empty means the native one. A system call from any other architecture kills
+    /// the process.
     pub architectures: Vec<Architecture>,
-    /// The rules. For each call, the first rule without conditions decides alone. If there is none, the first
-    /// rule whose conditions are true decides. libseccomp has the same semantics.
+    /// The rules. As in libseccomp, a system call's first unconditional rule overrides all others; without
+    /// one, the first matching rule wins.
     pub rules: Vec<Rule>,
 }
 
 /// A policy that cannot be compiled.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CompileError {
-    /// A call has only six arguments.
-    #[error("seccomp rule for {name} compares argument {argument}, calls have arguments 0 to 5")]
+    /// A condition's argument index is greater than 5.
+    #[error(
+        "seccomp rule for {name} compares argument {argument}, but system calls only have arguments 0 to 5"
+    )]
     Argument {
-        /// A call of the rule.
+        /// The first system call named in the rule.
         name: String,
-        /// The number of the argument.
+        /// The invalid argument index.
         argument: u8,
     },
     /// The program is longer than the kernel's limit of 4096 instructions.
-    #[error("seccomp filter of {0} instructions is longer than the kernel's 4096")]
+    #[error("seccomp filter has {0} instructions, exceeding the kernel's limit of 4096")]
     TooLong(usize),
 }
 
-/// The decision for one number: conditional answers in order, then the final answer.
+/// The decision for one system call number: conditional actions in order, then a fallback.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Decision {
     conditional: Vec<(Vec<Condition>, Action)>,
     otherwise: Action,
-    /// Whether there was a rule without conditions.
+    /// Whether an unconditional rule was added, after which further rules are ignored.
     closed: bool,
 }
 
@@ -223,7 +226,7 @@ impl Decision {
     }
 }
 
-/// A call that a rule names.
+/// A system call referenced by a rule.
 struct NamedSyscall<'p> {
     rule: &'p Rule,
     name: &'p str,
@@ -234,7 +237,11 @@ struct NamedSyscall<'p> {
 const ENOSYS: u16 = libc::ENOSYS as u16;
 
 impl Policy {
-    /// Compiles the policy.
+    /// Compiles the policy to classic BPF.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an argument index is greater than 5, or the program would exceed 4096 instructions.
     pub fn compile(&self) -> Result<Program, CompileError> {
         for rule in &self.rules {
             if let Some(condition) = rule.conditions.iter().find(|condition| condition.argument > 5) {
@@ -251,8 +258,8 @@ impl Policy {
         program.finish()
     }
 
-    /// The calls that the rules name, in order. Each is looked up only once for all architectures, because
-    /// that is most of the work.
+    /// Resolves the rules' system call names in order. Lookups dominate compile time, so they are shared
+    /// across architectures.
     fn named(&self) -> Vec<NamedSyscall<'_>> {
         self.rules
             .iter()
@@ -273,7 +280,7 @@ impl Policy {
         codes
     }
 
-    /// Code for the calls of all architectures with the same audit code. It always ends with an answer.
+    /// Generates the code for all architectures that share the `audit` value. Every path ends in a return.
     fn section(&self, audit: u32, named: &[NamedSyscall<'_>]) -> Fragment {
         let covered = |architecture: Architecture| {
             self.architectures.contains(&architecture)
@@ -289,8 +296,8 @@ impl Policy {
                 let x32 = if covered(Architecture::X32) {
                     self.tree(Architecture::X32, named)
                 } else {
-                    // A tracer skips a call by setting its number to -1 (ptrace(2)). That is not a call of
-                    // x32.
+                    // A tracer skips a call by setting its number to -1 (ptrace(2)), which must not be
+                    // treated as x32.
                     Fragment::branch(u32::MAX, killed(), Fragment::answer(self.default))
                 };
                 section.append(Fragment::branch(X32_BIT, tree(Architecture::X86_64), x32));
@@ -309,7 +316,7 @@ impl Policy {
             let decision = decisions.entry(number).or_insert_with(|| Decision::plain(self.default));
             decision.add(conditions, action);
         };
-        // A rule with the same action as the default has no effect, except that it names its calls.
+        // Rules with the default action only affect the highest known number, computed below.
         for NamedSyscall { rule, name, row } in named.iter().filter(|named| named.rule.action != self.default)
         {
             if let Some(number) = row.and_then(|row| architecture.number_in(row)) {
@@ -325,13 +332,13 @@ impl Policy {
         decide(&self.ranges(last, &decisions), width)
     }
 
-    /// The first numbers of ranges, and the decision for each. The first range starts at 0. `last` is the
-    /// highest number that the policy names.
+    /// Groups system call numbers into ranges from 0 upward, returning each range's start and decision.
+    /// `last` is the highest number in the policy.
     fn ranges(&self, last: Option<u32>, decisions: &BTreeMap<u32, Decision>) -> Vec<(u32, Decision)> {
         let plain = Decision::plain;
         let mut ranges: Vec<(u32, Decision)> = vec![(0, plain(self.default))];
         let mut push = |start: u32, mut decision: Decision| {
-            // From here on only the answers matter, so equal neighbours can be merged.
+            // Clear `closed` so that adjacent ranges with the same actions compare equal and merge.
             decision.closed = false;
             if ranges.last().is_some_and(|last| last.0 == start) {
                 ranges.pop();
@@ -346,8 +353,8 @@ impl Policy {
                 push(number + 1, plain(self.default));
             }
         }
-        // A call that is newer than everything in the policy must look as if the kernel did not support it. C
-        // libraries then fall back to an older call, which they do not do after EPERM. runc does the same.
+        // Like runc, return ENOSYS for system calls newer than any in the policy. C libraries fall back to an
+        // older call on ENOSYS, but not on EPERM.
         if let Some(last) = last
             && !matches!(self.default, Action::Allow | Action::Log | Action::Trace(_) | Action::Notify)
         {
@@ -366,7 +373,7 @@ impl LoadFlags {
     #[must_use]
     pub fn with_name(self, name: &str) -> Option<LoadFlags> {
         let bit = match name {
-            // Synchronising threads has no effect in a process with only one.
+            // TSYNC has no effect in a single-threaded process.
             "SECCOMP_FILTER_FLAG_TSYNC" => 0,
             "SECCOMP_FILTER_FLAG_LOG" => 1 << 1,
             "SECCOMP_FILTER_FLAG_SPEC_ALLOW" => 1 << 2,
@@ -384,8 +391,13 @@ impl LoadFlags {
 }
 
 impl Program {
-    /// Applies the filter to the calling thread and everything that it runs. Needs no_new_privs or
-    /// CAP_SYS_ADMIN.
+    /// Installs the filter for the calling thread and its future children. Returns the notification listener
+    /// if `flags` requests one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the thread has neither `no_new_privs` nor `CAP_SYS_ADMIN`, or the kernel rejects the filter
+    /// or a flag.
     pub fn load(&self, flags: LoadFlags) -> io::Result<Option<OwnedFd>> {
         let instructions = self.raw();
         let program = libc::sock_fprog {
@@ -398,7 +410,7 @@ impl Program {
         };
         match i32::try_from(result) {
             Ok(0) => Ok(None),
-            // SAFETY: with the listener flag, a positive result is a new descriptor that nobody else owns.
+            // SAFETY: with the listener flag, a positive result is a new file descriptor with no other owner.
             Ok(fd) if fd > 0 => Ok(Some(unsafe { OwnedFd::from_raw_fd(fd) })),
             _ => Err(io::Error::last_os_error()),
         }

@@ -1,6 +1,6 @@
-//! Signals by name or number, in the forms of command lines.
+//! Parsing of signal names and numbers as given on a command line.
 
-/// Names by number (signal(7), x86 and ARM), without `SIG`.
+/// Signal names without the `SIG` prefix, and their numbers on x86 and ARM (signal(7)).
 const NAMES: [(&str, i32); 34] = [
     ("HUP", 1),
     ("INT", 2),
@@ -38,13 +38,13 @@ const NAMES: [(&str, i32); 34] = [
     ("SYS", 31),
 ];
 
-/// SIGKILL.
+/// The signal number of `SIGKILL`.
 pub const KILL: i32 = 9;
-/// SIGTERM.
+/// The signal number of `SIGTERM`.
 pub const TERM: i32 = 15;
-/// Largest signal number of Linux.
+/// The highest signal number on Linux (`SIGRTMAX`).
 const MAX_SIGNAL: i32 = 64;
-/// The first signal for free use by programs. glibc reserves 32 and 33.
+/// `SIGRTMIN` as seen by applications. glibc reserves 32 and 33.
 const FIRST_REAL_TIME: i32 = 34;
 
 /// Parses `9`, `KILL`, `SIGKILL`, `sigrtmin+3` or `RTMAX-1`.

@@ -1,4 +1,4 @@
-//! Sockets for all addresses, and facts about a connection that the kernel knows but no library asks for.
+//! Socket helpers: dual-stack wildcard binding and send queue inspection.
 
 use rustix::io::Errno;
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
@@ -6,11 +6,15 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
-/// A socket that has a port on all addresses of both families, or of IPv4 if the kernel has no IPv6.
+/// Creates a dual-stack socket bound to `port` on all addresses, falling back to IPv4 if IPv6 is unavailable.
+///
+/// # Errors
+///
+/// Fails if the port is in use or the caller may not bind it.
 pub fn bound_to_all(kind: SocketType, port: u16) -> io::Result<OwnedFd> {
     let open = |family: AddressFamily, address: SocketAddr| {
         let socket = net::socket_with(family, kind, SocketFlags::CLOEXEC, None)?;
-        // With datagrams this would let a second socket have the same port.
+        // On UDP, `SO_REUSEADDR` would let a second socket bind the same port.
         sockopt::set_socket_reuseaddr(&socket, kind == SocketType::STREAM)?;
         if address.is_ipv6() {
             sockopt::set_ipv6_v6only(&socket, false)?;
@@ -25,9 +29,14 @@ pub fn bound_to_all(kind: SocketType, port: u16) -> io::Result<OwnedFd> {
     }?)
 }
 
-/// How much of the written data the peer of a unix stream socket has not read yet (SIOCOUTQ). On unix
-/// sockets, this is the memory of the messages that wait at the other end. So it is larger than their length,
-/// and 0 only if there are none.
+/// Returns the amount of data that the peer of a Unix stream socket has not read yet (`SIOCOUTQ`).
+///
+/// The value counts bytes of kernel buffer memory, so it exceeds the payload size. It is 0 only if the peer
+/// has read everything.
+///
+/// # Errors
+///
+/// Fails if `socket` does not support the ioctl.
 pub fn unread_by_peer(socket: impl AsFd) -> io::Result<usize> {
     let mut waiting: libc::c_int = 0;
     // SAFETY: the descriptor is open during the borrow, and SIOCOUTQ (which equals TIOCOUTQ) writes one int

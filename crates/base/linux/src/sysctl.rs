@@ -1,32 +1,36 @@
-//! Kernel settings below /proc/sys. Those of `net` belong to the network namespace of the calling thread.
+//! Kernel parameters in `/proc/sys`. `net.*` parameters apply to the calling thread's network namespace.
 
 use std::io;
 use std::path::PathBuf;
 
-/// A setting could not be read or written.
+/// An error reading or writing a kernel parameter.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The name leads out of /proc/sys, or is invalid.
+    /// The name is malformed or would escape `/proc/sys`.
     #[error("invalid sysctl name {name:?}")]
     Name {
-        /// The given name.
+        /// The rejected name.
         name: String,
     },
     /// Reading or writing failed.
-    #[error("{operation} sysctl {name}")]
+    #[error("failed to {operation} sysctl {name}")]
     Access {
-        /// `read` or `write`.
+        /// The failed operation: `read` or `write`.
         operation: &'static str,
-        /// Name.
+        /// The parameter name, such as `net.ipv4.ip_forward`.
         name: String,
-        /// Cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
 }
 
-/// The file of a setting. The parts of the name are separated by `.` or `/`. With `/`, a part may contain
-/// dots (names of interfaces).
+/// Returns a parameter's path in `/proc/sys`. Components of `name` are separated by `.` or `/`; use `/` if
+/// one contains dots, as interface names can.
+///
+/// # Errors
+///
+/// Returns [`Error::Name`] if a component is empty, `.` or `..`, or contains a NUL byte.
 pub fn path(name: &str) -> Result<PathBuf, Error> {
     let invalid = || Error::Name { name: name.to_owned() };
     let separator = if name.contains('/') { '/' } else { '.' };
@@ -40,7 +44,11 @@ pub fn path(name: &str) -> Result<PathBuf, Error> {
     Ok(path)
 }
 
-/// Reads a setting, without the newline at its end.
+/// Reads a parameter, without the trailing newline.
+///
+/// # Errors
+///
+/// Fails if `name` is invalid, or the parameter is missing or unreadable.
 pub fn read(name: &str) -> Result<String, Error> {
     let text = crate::pseudo_file::read_to_string(path(name)?).map_err(|source| Error::Access {
         operation: "read",
@@ -50,7 +58,11 @@ pub fn read(name: &str) -> Result<String, Error> {
     Ok(text.trim_end().to_owned())
 }
 
-/// Writes a setting.
+/// Sets a parameter.
+///
+/// # Errors
+///
+/// Fails if `name` is invalid, the parameter is missing or read-only, or the kernel rejects `value`.
 pub fn write(name: &str, value: &str) -> Result<(), Error> {
     std::fs::write(path(name)?, value).map_err(|source| Error::Access {
         operation: "write",

@@ -1,42 +1,46 @@
-//! Tracing other processes (ptrace(2)). Only the thread that has seized a thread may act on it. When the tracer ends in
-//! whatever way, the kernel lets all of them run on.
+//! Process tracing with ptrace(2). Only the thread that seized a tracee may operate on it. If the tracer
+//! exits for any reason, the kernel detaches and resumes all tracees.
 
 use std::io;
 
-/// Why a traced thread does not run.
+/// The reason why a tracee stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
-    /// It has ended.
+    /// The tracee exited or was killed.
     Gone,
-    /// It has a new program, of which nothing has run yet.
+    /// The tracee completed an exec and has not run the new executable yet.
     Exec,
-    /// It enters or leaves a system call.
+    /// The tracee is entering or leaving a system call.
     Call,
-    /// It is about to get this signal.
+    /// This signal is about to be delivered to the tracee.
     Signal(i32),
-    /// Its process was stopped by a signal.
+    /// The tracee's process was stopped by a signal (group-stop).
     Group,
-    /// It was interrupted, is new, or has made a thread or process.
+    /// The tracee was interrupted, was just created, or created a thread or process.
     Other,
 }
 
-/// How far a thread runs on.
+/// The point at which a resumed tracee stops again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResumeUntil {
-    /// To its next signal, program or child.
+    /// At the next signal, exec, fork or clone.
     Event,
-    /// Also to the next begin or end of a system call.
+    /// At the next event, or the next system call entry or exit.
     Call,
 }
 
 fn request(what: libc::c_uint, thread: i32, data: usize) -> io::Result<()> {
-    // SAFETY: the callers in this file pass as `data` a number, or the address of a value of the size that `what` reads
-    // or writes, which lives until this returns.
+    // SAFETY: callers pass either an integer as `data`, or the address of a value that outlives the call and
+    // has the size that the request expects.
     let result = unsafe { libc::ptrace(what, thread, 0_usize, data) };
     if result == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Traces a thread, and all threads and processes that it makes. It runs on.
+/// Attaches to `thread` without stopping it. Threads and processes that it creates are traced too.
+///
+/// # Errors
+///
+/// Fails if the thread does not exist or is already traced, or permission is denied.
 pub fn seize(thread: i32) -> io::Result<()> {
     let options = libc::PTRACE_O_TRACESYSGOOD
         | libc::PTRACE_O_TRACEFORK
@@ -46,12 +50,20 @@ pub fn seize(thread: i32) -> io::Result<()> {
     request(libc::PTRACE_SEIZE, thread, options as usize)
 }
 
-/// Makes a thread stop before it executes another instruction of its program. Fails if the caller does not trace it.
+/// Stops a tracee before it executes another user-space instruction.
+///
+/// # Errors
+///
+/// Fails with `ESRCH` if the caller is not tracing `thread`.
 pub fn interrupt(thread: i32) -> io::Result<()> {
     request(libc::PTRACE_INTERRUPT, thread, 0)
 }
 
-/// Lets a stopped thread do what it would have done without a tracer.
+/// Resumes a tracee transparently: a pending signal is delivered, and a group-stop stays in effect.
+///
+/// # Errors
+///
+/// Fails with `ESRCH` if `thread` is not a stopped tracee of the caller.
 pub fn resume(thread: i32, stop: Stop, until: ResumeUntil) -> io::Result<()> {
     let what = if until == ResumeUntil::Call { libc::PTRACE_SYSCALL } else { libc::PTRACE_CONT };
     match stop {
@@ -62,27 +74,32 @@ pub fn resume(thread: i32, stop: Stop, until: ResumeUntil) -> io::Result<()> {
     }
 }
 
-/// Whether the signal at which a thread has stopped comes from an instruction that the processor has refused.
+/// Returns whether the signal that stopped `thread` was caused by a CPU fault.
 pub fn has_faulted(thread: i32) -> bool {
-    // A `siginfo_t`. It begins with the signal, an error number, and a code that is positive if the kernel has sent it.
+    // `siginfo_t` starts with `si_signo`, `si_errno` and `si_code`. The code is positive for signals sent by
+    // the kernel.
     let mut info = [0_i32; 32];
     request(libc::PTRACE_GETSIGINFO, thread, info.as_mut_ptr().expose_provenance()).is_ok()
         && [libc::SIGSEGV, libc::SIGBUS, libc::SIGILL, libc::SIGFPE].contains(&info[0])
         && info[2] > 0
 }
 
-/// Lets a stopped thread go with a signal.
+/// Detaches from a stopped tracee and delivers `signal`, or no signal if it is 0.
+///
+/// # Errors
+///
+/// Fails if `thread` is not a stopped tracee of the caller, or `signal` is invalid.
 pub fn detach(thread: i32, signal: i32) -> io::Result<()> {
     request(libc::PTRACE_DETACH, thread, signal as usize)
 }
 
-/// Takes note of a traced thread that has ended, so that the kernel forgets it. Any thread of the tracer may do that.
+/// Reaps a tracee if it has exited. May be called from any thread of the tracer.
 pub fn reap(thread: i32) {
-    // SAFETY: waitpid(2) writes nothing without an address.
+    // SAFETY: waitpid(2) accepts a null status pointer.
     unsafe { libc::waitpid(thread, std::ptr::null_mut(), libc::WNOHANG | libc::__WALL) };
 }
 
-/// A thread that has stopped or ended since the last call, if there is one. SIGCHLD tells when to ask.
+/// Returns the next tracee that has stopped or exited, without blocking. Call this after `SIGCHLD`.
 pub fn next() -> Option<(i32, Stop)> {
     let mut status = 0;
     // SAFETY: waitpid(2) writes one integer.
@@ -98,7 +115,7 @@ pub fn next() -> Option<(i32, Stop)> {
     (thread > 0).then_some((thread, stop))
 }
 
-/// The registers of a stopped thread of x86-64, as in `struct user_regs_struct`.
+/// The registers of a stopped x86-64 thread, laid out as `struct user_regs_struct`.
 #[derive(Debug, Clone, Copy)]
 pub struct Registers([u64; 27]);
 
@@ -115,7 +132,12 @@ impl Registers {
     /// Whether registers can be read on this architecture.
     pub const SUPPORTED: bool = cfg!(target_arch = "x86_64");
 
-    /// Reads them. Fails with ESRCH if the thread has not stopped.
+    /// Reads a stopped tracee's registers.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `ESRCH` if `thread` is not a stopped tracee, or with `Unsupported` on architectures other
+    /// than x86-64.
     pub fn read(thread: i32) -> io::Result<Self> {
         if !Self::SUPPORTED {
             return Err(io::ErrorKind::Unsupported.into());
@@ -125,42 +147,47 @@ impl Registers {
         Ok(Self(words))
     }
 
-    /// Writes them.
+    /// Writes the registers to a stopped tracee.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `ESRCH` if `thread` is not a stopped tracee of the caller.
     pub fn store(&self, thread: i32) -> io::Result<()> {
         request(Self::REQUESTS.1, thread, self.0.as_ptr().expose_provenance())
     }
 
-    /// The address of the next instruction.
+    /// Returns the instruction pointer.
     pub fn instruction(&self) -> u64 {
         self.0[Self::INSTRUCTION]
     }
 
-    /// The stack pointer.
+    /// Returns the stack pointer.
     pub fn stack(&self) -> u64 {
         self.0[Self::STACK]
     }
 
-    /// The number of the system call; `None` in a program of 32 bits, which has other numbers.
+    /// Returns the system call number, or `None` in 32-bit mode, which uses different numbers.
     pub fn call(&self) -> Option<u64> {
         (self.0[Self::CODE_SEGMENT] == 0x33).then_some(self.0[Self::CALL])
     }
 
-    /// The arguments of the system call.
+    /// Returns the system call arguments.
     pub fn arguments(&self) -> [u64; 6] {
         Self::ARGUMENTS.map(|at| self.0[at])
     }
 
-    /// The result of the system call. At its begin this is `-ENOSYS`.
+    /// Returns the system call's return value, which is `-ENOSYS` on entry.
     pub fn result(&self) -> i64 {
         self.0[Self::RESULT].cast_signed()
     }
 
-    /// Changes one of them. Programs expect the old value back when the call has ended.
+    /// Sets a system call argument. Restore it on system call exit, because the tracee expects the register
+    /// to be preserved.
     pub fn set_argument(&mut self, index: usize, value: u64) {
         self.0[Self::ARGUMENTS[index]] = value;
     }
 
-    /// At the end of a system call: gives it another result.
+    /// Overrides the return value on system call exit.
     pub fn set_result(&mut self, result: i64) {
         self.0[Self::RESULT] = result.cast_unsigned();
     }

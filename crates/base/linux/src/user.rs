@@ -1,19 +1,19 @@
-//! Users and groups of a root file system: `/etc/passwd` and `/etc/group` beneath a root, and Docker's `--user` syntax.
+//! Resolution of Docker's `--user` syntax against a root filesystem's `/etc/passwd` and `/etc/group`.
 
 use std::io::Read;
 
 use crate::root::Root;
 
-/// The identity of a process.
+/// The user and groups that a process runs as.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Identity {
-    /// User id.
+    /// The numeric user ID.
     pub uid: u32,
-    /// Group id.
+    /// The primary group ID.
     pub gid: u32,
     /// Supplementary groups, sorted.
     pub groups: Vec<u32>,
-    /// Home folder; `/` if the user has no entry.
+    /// The home directory, or `/` if `/etc/passwd` does not specify one.
     pub home: String,
 }
 
@@ -26,30 +26,39 @@ pub enum UserError {
     /// No such group.
     #[error("unable to find group {0}: no matching entries in group file")]
     NoGroup(String),
-    /// The number is outside the range of ids.
+    /// A numeric ID is greater than 2147483647.
     #[error("uids and gids must be in range 0-2147483647: {0}")]
     Range(String),
 }
 
-/// A longer file cannot really be a list of users or groups.
+/// Maximum number of bytes to read from `/etc/passwd` or `/etc/group`.
 const MAX_FILE_SIZE: u64 = 8 << 20;
 
-/// Reads a small text file beneath a root. Returns an empty text if it cannot be read.
+/// Reads a small text file inside `root`. Returns an empty string if it cannot be opened.
 fn read(root: &Root, path: &str) -> String {
     let mut bytes = Vec::new();
     if let Ok(file) = root.open_file(path) {
-        // If reading fails half way, the part before the failure is used.
+        // On a read error, use the data read so far.
         let _ = file.take(MAX_FILE_SIZE).read_to_end(&mut bytes);
     }
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Resolves `user[:group]` (names or numbers) with the files beneath `root`.
+/// Resolves `user[:group]` and the `additional` groups, given as names or IDs, using the passwd and group
+/// files in `root`.
+///
+/// # Errors
+///
+/// Fails if a name is not found or an ID is out of range.
 pub fn resolve(root: &Root, user: &str, additional: &[String]) -> Result<Identity, UserError> {
     resolve_in(&read(root, "/etc/passwd"), &read(root, "/etc/group"), user, additional)
 }
 
-/// Resolves `user[:group]` with the content of the two files.
+/// Resolves a user like [`resolve`], given the contents of the passwd and group files.
+///
+/// # Errors
+///
+/// Fails if a name is not found or an ID is out of range.
 pub fn resolve_in(
     passwd: &str,
     group: &str,
@@ -62,7 +71,7 @@ pub fn resolve_in(
     };
     let user = if user.is_empty() { "0" } else { user };
     let number = parse_id(user)?;
-    // A number is never a name. An image that names a user "1000" cannot decide who user 1000 is.
+    // Always treat a number as an ID, so that an image cannot remap UID 1000 by defining a user named "1000".
     let entry = fields(passwd, 6).find(|entry| match number {
         Some(_) => parse_field(entry[2]) == number,
         None => entry[0] == user,
@@ -92,7 +101,7 @@ pub fn resolve_in(
     Ok(identity)
 }
 
-/// The name of the account with this id in the content of /etc/passwd.
+/// Returns the username for `uid`, given the contents of `/etc/passwd`.
 pub fn name_in(passwd: &str, uid: u32) -> Option<&str> {
     let uid = uid.to_string();
     passwd.lines().find(|line| line.split(':').nth(2) == Some(&uid))?.split(':').next()
@@ -118,7 +127,7 @@ fn parse_field(text: &str) -> Option<u32> {
     text.parse().ok()
 }
 
-/// Parses a number within the range of ids; `None` for a name.
+/// Parses and range-checks a numeric ID. Returns `None` if `text` is a name.
 fn parse_id(text: &str) -> Result<Option<u32>, UserError> {
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! User namespaces that shift ids, for processes with many threads (user_namespaces(7)).
+//! User namespaces and ID mapping, usable from multithreaded processes (user_namespaces(7)).
 
 use crate::namespace::{self, IdRange, Namespaces};
 use std::ffi::{CStr, c_int, c_void};
@@ -7,33 +7,34 @@ use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::path::Path;
 use std::sync::OnceLock;
 
-/// What the kernel shows for an id that a namespace lacks.
+/// The overflow ID, which the kernel reports for unmapped IDs.
 const NOBODY: u32 = 65534;
-/// Inode number of the host's own user namespace (PROC_USER_INIT_INO of linux/proc_ns.h).
+/// Inode number of the initial user namespace (`PROC_USER_INIT_INO` in linux/proc_ns.h).
 const INIT_NS_INODE: u64 = 0xEFFF_FFFD;
 const SELF_NS_PATH: &str = "/proc/self/ns/user";
 
-/// Whether this process is in the host's user namespace. The first answer stays.
+/// Returns whether this process is in the initial user namespace. The result is cached.
 pub fn is_initial() -> bool {
     static IS_INITIAL: OnceLock<bool> = OnceLock::new();
-    // A kernel without user namespaces has no other.
+    // If the file is missing, the kernel has no user namespace support.
     *IS_INITIAL
         .get_or_init(|| rustix::fs::stat(SELF_NS_PATH).map_or(true, |stat| stat.st_ino == INIT_NS_INODE))
 }
 
-/// The first ids and counts that a text in the form of subuid(5) gives to one of these names.
+/// Parses a subuid(5) or subgid(5) file and returns the `(first, count)` ranges whose owner satisfies
+/// `is_owner`.
 pub fn subordinate(text: &str, is_owner: impl Fn(&str) -> bool) -> Vec<(u32, u32)> {
     let range = |line: &str| {
         let [owner, first, count] = line.trim().split(':').collect::<Vec<_>>()[..] else { return None };
         let (first, count): (u32, u32) = (first.parse().ok()?, count.parse().ok()?);
-        // A range with the host's root in it would protect nothing.
+        // Skip ranges that include the host's root, which would provide no isolation.
         (is_owner(owner) && first > 0 && count > 0 && first.checked_add(count).is_some())
             .then_some((first, count))
     };
     text.lines().filter_map(range).collect()
 }
 
-/// Maps the ids from 0 upwards to these ranges, one after the other.
+/// Maps consecutive namespace IDs, starting at 0, to the given `(first, count)` host ranges.
 pub fn stacked(ranges: impl IntoIterator<Item = (u32, u32)>) -> Vec<IdRange> {
     let next = |inside: &mut u32, (first, count): (u32, u32)| {
         let range = (*inside, first, count);
@@ -43,12 +44,12 @@ pub fn stacked(ranges: impl IntoIterator<Item = (u32, u32)>) -> Vec<IdRange> {
     ranges.into_iter().scan(0, next).collect()
 }
 
-/// The id maps of a user namespace.
+/// The UID and GID maps of a user namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IdMap {
-    /// Users.
+    /// The `uid_map` entries.
     pub uids: Vec<IdRange>,
-    /// Groups.
+    /// The `gid_map` entries.
     pub gids: Vec<IdRange>,
 }
 
@@ -58,7 +59,11 @@ fn translate(ranges: impl IntoIterator<Item = IdRange>, id: u32) -> Option<u32> 
 }
 
 impl IdMap {
-    /// The maps of a process; `None` if it is in the caller's own namespace.
+    /// Reads the ID maps of process `pid`. Returns `None` if it shares the caller's user namespace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the process does not exist or its `/proc` entries are inaccessible.
     pub fn of_process(pid: i32) -> io::Result<Option<IdMap>> {
         let theirs = namespace::of_process(pid, Namespaces::USER)?;
         if namespace::are_same(theirs, namespace::open(Path::new(SELF_NS_PATH))?)? {
@@ -74,12 +79,12 @@ impl IdMap {
         Ok(Some(IdMap { uids: read("uid_map")?, gids: read("gid_map")? }))
     }
 
-    /// What a user and a group of the namespace are outside; `None` if it lacks one of them.
+    /// Translates a UID and GID from the namespace to the host. Returns `None` if either is unmapped.
     pub fn outside(&self, (uid, gid): (u32, u32)) -> Option<(u32, u32)> {
         Some((translate(self.uids.iter().copied(), uid)?, translate(self.gids.iter().copied(), gid)?))
     }
 
-    /// What the namespace sees of a user and a group from outside.
+    /// Translates a UID and GID from the host to the namespace. Unmapped IDs become 65534.
     pub fn inside(&self, (uid, gid): (u32, u32)) -> (u32, u32) {
         let back = |ranges: &[IdRange], id| {
             let reversed = ranges.iter().map(|&(inside, outside, count)| (outside, inside, count));
@@ -88,35 +93,49 @@ impl IdMap {
         (back(&self.uids, uid), back(&self.gids, gid))
     }
 
-    /// Makes a user namespace with these maps.
+    /// Creates a user namespace with these maps.
+    ///
+    /// # Errors
+    ///
+    /// Fails if user namespaces are disabled or at their limit, or the kernel rejects the maps.
     pub fn namespace(&self) -> io::Result<OwnedFd> {
         let errand = UnshareTask::new(None, Namespaces::USER, c"/proc/self/ns/user");
         errand.run(|pid| namespace::write_id_maps(pid, &self.uids, &self.gids))
     }
 
-    /// Runs work in a thread whose new files belong to the namespace's root. It keeps the caller's rights. A mount with
-    /// these maps lets nobody else make files.
+    /// Runs `work` on a thread that creates files as the namespace's root user but keeps the caller's
+    /// capabilities.
+    ///
+    /// This is needed on ID-mapped mounts, where unmapped users cannot create files.
+    ///
+    /// # Errors
+    ///
+    /// Fails if root is unmapped, the thread cannot be spawned or keep its capabilities, or `work` panics.
     pub fn as_root<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         let (uid, gid) = self.outside((0, 0)).ok_or(io::ErrorKind::InvalidInput)?;
         let shifted = || {
             let rights = rustix::thread::capabilities(None)?;
-            // SAFETY: both calls take a number, and change only the credentials of this thread, which ends here.
+            // SAFETY: both calls take only an integer and affect only this temporary thread's credentials.
             unsafe {
                 libc::syscall(libc::SYS_setfsgid, gid);
                 libc::syscall(libc::SYS_setfsuid, uid);
             }
-            // The change has cleared the rights over files (capabilities(7)).
+            // Changing the filesystem UID dropped the file-related capabilities (capabilities(7)).
             rustix::thread::set_capabilities(None, rights)?;
             Ok(work())
         };
         std::thread::scope(|scope| {
             let thread = std::thread::Builder::new().spawn_scoped(scope, shifted)?;
-            thread.join().unwrap_or_else(|_| Err(io::Error::other("the thread with shifted ids panicked")))
+            thread.join().unwrap_or_else(|_| Err(io::Error::other("the ID-mapped worker thread panicked")))
         })
     }
 }
 
-/// Makes a network namespace that belongs to a user namespace, whose root may then configure it.
+/// Creates a network namespace owned by the user namespace `owner`, whose root user can then configure it.
+///
+/// # Errors
+///
+/// Fails if `owner` cannot be entered, or a process or namespace limit is reached.
 pub fn new_network(owner: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     UnshareTask::new(Some(owner.as_raw_fd()), Namespaces::NETWORK, c"/proc/self/ns/net").run(|_| Ok(()))
 }
@@ -126,12 +145,13 @@ pub(crate) fn new_unprivileged_mount_ns() -> io::Result<OwnedFd> {
     UnshareTask::new(None, Namespaces::USER | Namespaces::MOUNT, c"/proc/self/ns/mnt").run(|_| Ok(()))
 }
 
-/// A namespace that a child makes and opens, because no thread may change its user namespace.
+/// A request for a child process to create and open a namespace. A multithreaded process cannot change its
+/// own user namespace.
 struct UnshareTask {
     join: Option<RawFd>,
     make: Namespaces,
     path: &'static CStr,
-    /// The descriptor, or the negative number of an error.
+    /// The namespace's file descriptor, or a negated `errno`.
     outcome: c_int,
 }
 
@@ -140,13 +160,15 @@ impl UnshareTask {
         Self { join, make, path, outcome: -libc::ECHILD }
     }
 
-    /// `then` gets the id of the child, which has ended but still has its user namespace.
+    /// Creates the namespace. `then` receives the PID of the child, which is a zombie but still has its user
+    /// namespace.
     fn run(mut self, then: impl FnOnce(i32) -> io::Result<()>) -> io::Result<OwnedFd> {
         let pid = self.send()?;
         let outcome = match self.outcome {
             error if error < 0 => Err(io::Error::from_raw_os_error(-error)),
             fd => {
-                // SAFETY: the child has opened it in our table of descriptors, and has ended.
+                // SAFETY: the child opened `fd` in the shared file descriptor table and has exited, so there
+                // is no other owner.
                 let fd = unsafe { OwnedFd::from_raw_fd(fd) };
                 then(pid).map(|()| fd)
             }
@@ -158,12 +180,14 @@ impl UnshareTask {
         outcome
     }
 
-    /// Runs the child to its end. As with posix_spawn(3), nothing of this process is copied.
+    /// Runs the child to completion and returns its PID. As with posix_spawn(3), the address space is shared
+    /// rather than copied.
     fn send(&mut self) -> io::Result<i32> {
         let mut stack = vec![0u128; 4096];
         let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::CLONE_FILES;
-        // SAFETY: this thread sleeps until the child has ended, so the errand, the stack and errno are the child's alone. It
-        // only makes system calls, and no handler runs on its stack, because all signals are blocked.
+        // SAFETY: `CLONE_VFORK` suspends this thread until the child exits, so the child has exclusive access
+        // to `self`, `stack` and errno. The child only makes system calls, and all signals are blocked, so no
+        // handler runs on its stack.
         unsafe {
             let (mut all, mut before) = (std::mem::zeroed(), std::mem::zeroed());
             libc::sigfillset(&raw mut all);
@@ -177,8 +201,9 @@ impl UnshareTask {
     }
 
     extern "C" fn child(errand: *mut c_void) -> c_int {
-        // SAFETY: `send` passes its errand, and does not touch it until this has returned. The calls take numbers and a
-        // static path. open(2) of the C library would use the sleeping thread's state of cancellation.
+        // SAFETY: `send` passes a valid `UnshareTask` and does not access it until the child exits. The calls
+        // take only integers and a static path. openat is called directly because libc's wrapper would use
+        // the suspended thread's cancellation state.
         unsafe {
             let errand = &mut *errand.cast::<UnshareTask>();
             let is_made = errand.join.is_none_or(|fd| libc::setns(fd, libc::CLONE_NEWUSER) == 0)

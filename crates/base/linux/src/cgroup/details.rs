@@ -1,75 +1,76 @@
-//! Details of a group that only `events` reports: its CPUs and memory nodes, the kernel's own memory, and
-//! stalls.
+//! Extended cgroup statistics for the runtime's `events` command: cpuset, kernel memory and pressure stall
+//! information (PSI).
 
 use std::collections::BTreeMap;
 
 use super::{Cgroup, Version, stats};
 use crate::{pseudo_file, scheduling::BitList};
 
-/// One reading. Data that the host lacks is absent or zero.
+/// A snapshot of extended statistics. Values that the host does not provide are `None`, empty or zero.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Details {
-    /// CPUs and memory nodes.
+    /// The cpuset configuration.
     pub cpuset: CpusetDetails,
-    /// v1: nanoseconds of CPU time for each CPU, in user mode and in the kernel.
+    /// User and system time per CPU, in nanoseconds (v1 only).
     pub per_cpu: Vec<(u64, u64)>,
-    /// v1: memory and swap together.
+    /// Combined memory and swap usage (v1 only).
     pub memory_and_swap: Counter,
-    /// v1: the kernel's memory.
+    /// Kernel memory usage (v1 only).
     pub kernel: Counter,
-    /// v1: TCP buffers.
+    /// TCP buffer memory usage (v1 only).
     pub kernel_tcp: Counter,
-    /// v2: stalls because CPU time, memory or devices were not available (Documentation/accounting/psi.rst).
+    /// CPU pressure (v2 only; see Documentation/accounting/psi.rst).
     pub cpu_pressure: Option<Pressure>,
-    /// The same for memory.
+    /// Memory pressure (v2 only).
     pub memory_pressure: Option<Pressure>,
-    /// The same for devices.
+    /// I/O pressure (v2 only).
     pub io_pressure: Option<Pressure>,
 }
 
-/// CPUs and memory nodes of a group.
+/// A cgroup's cpuset configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CpusetDetails {
-    /// The CPUs.
+    /// The CPUs that the cgroup may run on.
     pub cpus: Vec<u32>,
-    /// The memory nodes.
+    /// The NUMA nodes that the cgroup may allocate memory from.
     pub memory_nodes: Vec<u32>,
-    /// The other files of cpuset(7), without `cpuset.`. They are 0 on v2, which has none of them.
+    /// The remaining cpuset(7) settings, keyed by file name without the `cpuset.` prefix. All 0 on v2, which
+    /// lacks these files.
     pub settings: BTreeMap<&'static str, i64>,
 }
 
-/// A v1 counter of memory, in bytes.
+/// A cgroup v1 memory counter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counter {
-    /// Present usage.
+    /// Current usage in bytes.
     pub usage: u64,
-    /// Highest usage.
+    /// Peak usage in bytes.
     pub max_usage: u64,
-    /// The limit, as the kernel shows it.
+    /// The limit in bytes, as reported by the kernel.
     pub limit: u64,
-    /// How often the limit was hit.
+    /// Number of times the limit was hit.
     pub failures: u64,
 }
 
-/// Stalls of some tasks, and of all.
+/// Pressure stall information for one resource.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Pressure {
-    /// Times when at least one task waited.
+    /// Time during which at least one task was stalled.
     pub some: Stalls,
-    /// Times when all tasks waited at once.
+    /// Time during which all tasks were stalled simultaneously.
     pub full: Stalls,
 }
 
-/// Shares of time in percent, and the total.
+/// Moving averages and the cumulative total of stall time.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Stalls {
-    /// Share of the last 10 seconds.
+    /// Percentage of time stalled over the last 10 seconds.
     pub of_10_s: f64,
-    /// Share of the last minute.
+    /// Percentage of time stalled over the last minute.
     pub of_60_s: f64,
-    /// Share of the last five minutes.
+    /// Percentage of time stalled over the last five minutes.
     pub of_300_s: f64,
-    /// Total since the group was created, in microseconds.
+    /// Total stall time since the cgroup was created, in microseconds.
     pub total: u64,
 }
 
@@ -112,7 +113,7 @@ fn cpuset(group: &Cgroup) -> CpusetDetails {
     let read = |name: &str| {
         place.and_then(|(dir, _)| pseudo_file::read_to_string(dir.join(name)).ok()).unwrap_or_default()
     };
-    // On v2, a group without its own values uses those of its parent.
+    // On v2, read the effective values, which may be inherited from the parent.
     let (cpus, nodes) = match place {
         Some((_, Version::V2)) => ("cpuset.cpus.effective", "cpuset.mems.effective"),
         _ => ("cpuset.cpus", "cpuset.mems"),
@@ -130,7 +131,7 @@ fn list(text: &str) -> Vec<u32> {
     BitList::parse(text.trim()).map(|list| list.numbers().collect()).unwrap_or_default()
 }
 
-/// Parses the lines `cpu user system` below a heading.
+/// Parses the `cpu user system` rows of `cpuacct.usage_all`, skipping the header.
 fn per_cpu(text: &str) -> Vec<(u64, u64)> {
     let line = |line: &str| {
         let mut words = line.split_whitespace().skip(1);

@@ -1,4 +1,4 @@
-//! Device rules: text for v1, and for v2 a hand-assembled eBPF program that is attached to the group.
+//! Device access rules, written as text on v1 and compiled to an eBPF program on v2.
 
 use std::{
     io,
@@ -26,11 +26,11 @@ pub enum DeviceKind {
 /// The operations that a rule applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeviceAccess {
-    /// Reading.
+    /// Opening the device for reading (`r`).
     pub read: bool,
-    /// Writing.
+    /// Opening the device for writing (`w`).
     pub write: bool,
-    /// Creating nodes.
+    /// Creating device nodes (`m`).
     pub mknod: bool,
 }
 
@@ -46,24 +46,24 @@ impl DeviceAccess {
         Some(DeviceAccess { read: text.contains('r'), write: text.contains('w'), mknod: text.contains('m') })
     }
 
-    /// BPF_DEVCG_ACC_* of linux/bpf.h.
+    /// Returns the `BPF_DEVCG_ACC_*` mask (linux/bpf.h).
     fn bits(self) -> i32 {
         i32::from(self.mknod) | i32::from(self.read) << 1 | i32::from(self.write) << 2
     }
 }
 
-/// One rule. The last rule that matches decides.
+/// A device access rule. The last matching rule wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeviceRule {
-    /// Whether to allow or deny.
+    /// `true` to allow the access, `false` to deny it.
     pub allow: bool,
-    /// The kind of devices.
+    /// The device type to match.
     pub kind: DeviceKind,
     /// Major number; `None` means any.
     pub major: Option<u32>,
     /// Minor number; `None` means any.
     pub minor: Option<u32>,
-    /// The operations.
+    /// The operations to allow or deny.
     pub access: DeviceAccess,
 }
 
@@ -75,7 +75,7 @@ impl DeviceRule {
             && self.minor.is_none()
     }
 
-    /// The text for devices.allow or devices.deny.
+    /// Formats the rule as lines for `devices.allow` or `devices.deny`.
     pub(super) fn v1_texts(&self) -> Vec<String> {
         match self.kind {
             DeviceKind::All if self.decides_everything() => vec!["a".to_owned()],
@@ -98,9 +98,10 @@ impl DeviceRule {
     }
 }
 
-/// The program. It has the type in r2, the access in r3, the major number in r4 and the minor number in r5.
-/// The rules are tested from the last to the first, and the first that matches decides. Without a match the
-/// access is denied.
+/// Compiles `rules` to eBPF. Rules are tested in reverse order; the first match wins and the default is to
+/// deny.
+///
+/// Registers r2 to r5 hold the device type, access mask, major number and minor number.
 fn assemble(rules: &[DeviceRule]) -> Vec<Instruction> {
     let mut program = vec![
         // struct bpf_cgroup_dev_ctx: access_type (access << 16 | type), major, minor.
@@ -114,7 +115,7 @@ fn assemble(rules: &[DeviceRule]) -> Vec<Instruction> {
     for rule in merged(rules).iter().rev() {
         program.extend(assemble_rule(rule));
         if rule.decides_everything() {
-            // The verifier refuses unreachable instructions.
+            // The verifier rejects unreachable instructions.
             return program;
         }
     }
@@ -122,7 +123,7 @@ fn assemble(rules: &[DeviceRule]) -> Vec<Instruction> {
     program
 }
 
-/// Merges allow rules for the same device. So separate rules for `r` and `w` also allow opening for both.
+/// Merges allow rules for the same device, so that separate `r` and `w` rules also permit `O_RDWR`.
 fn merged(rules: &[DeviceRule]) -> Vec<DeviceRule> {
     let mut all: Vec<DeviceRule> = Vec::with_capacity(rules.len());
     for rule in rules {
@@ -184,7 +185,7 @@ fn assemble_rule(rule: &DeviceRule) -> Vec<Instruction> {
     code
 }
 
-/// bpf(2) commands and numbers of linux/bpf.h.
+/// bpf(2) commands and constants from linux/bpf.h.
 const BPF_PROG_ATTACH: libc::c_int = 8;
 const BPF_PROG_DETACH: libc::c_int = 9;
 const BPF_PROG_GET_FD_BY_ID: libc::c_int = 13;
@@ -208,7 +209,7 @@ fn detach(group: &OwnedFd, id: u32) -> io::Result<()> {
     let mut attributes = Attributes([0; 16]);
     attributes.0[0] = words(id, 0);
     let fd = bpf(BPF_PROG_GET_FD_BY_ID, &mut attributes)?;
-    // SAFETY: a new descriptor that nobody else owns.
+    // SAFETY: `fd` is a new file descriptor with no other owner.
     let program = unsafe { OwnedFd::from_raw_fd(fd) };
     let mut attributes = Attributes([0; 16]);
     attributes.0[0] = words(group.as_raw_fd() as u32, program.as_raw_fd() as u32);
@@ -216,7 +217,7 @@ fn detach(group: &OwnedFd, id: u32) -> io::Result<()> {
     bpf(BPF_PROG_DETACH, &mut attributes).map(drop)
 }
 
-/// Applies the rules to the group, in place of the old ones.
+/// Replaces the device filter of the cgroup at `path`.
 pub(super) fn attach(path: &Path, rules: &[DeviceRule]) -> Result<(), CgroupError> {
     let fail = |source| CgroupError::DeviceFilter { path: path.to_owned(), source };
     let group = super::open_dir(path).map_err(fail)?;
@@ -226,8 +227,8 @@ pub(super) fn attach(path: &Path, rules: &[DeviceRule]) -> Result<(), CgroupErro
     attributes.0[0] = words(group.as_raw_fd() as u32, program.as_raw_fd() as u32);
     attributes.0[1] = words(ATTACH_CGROUP_DEVICE, ALLOW_MULTI);
     bpf(BPF_PROG_ATTACH, &mut attributes).map_err(fail)?;
-    // All attached programs must allow an access. The old ones are detached only now, so there is always a
-    // rule in force.
+    // An access must pass all attached programs, so detaching the old ones last never leaves the cgroup
+    // unfiltered.
     old.into_iter().try_for_each(|id| detach(&group, id)).map_err(fail)
 }
 

@@ -1,4 +1,4 @@
-//! The folder of a group in one hierarchy: creating it so that it accepts processes, listing it, removing it.
+//! Creating, listing and removing a cgroup's directory in one hierarchy.
 
 use std::{
     ffi::{CStr, CString},
@@ -12,28 +12,27 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 
 use super::{CgroupError, Version, error::is_gone, read, write};
 
-/// One folder of a group.
+/// A cgroup's directory in one hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CgroupDir {
-    /// The kind of hierarchy.
+    /// The hierarchy's cgroup version.
     pub version: Version,
-    /// Controllers that act there.
+    /// The controllers attached to the hierarchy.
     pub controllers: Vec<String>,
-    /// The folder.
+    /// Absolute path of the directory.
     pub path: PathBuf,
     /// Mount point of the hierarchy.
     pub mount: PathBuf,
 }
 
-/// How often to create a parent again that another process removes.
+/// Retry limit for recreating a parent that another process removes concurrently.
 const MAX_CREATE_ATTEMPTS: u32 = 100;
 
 pub(super) fn create_dir(dir: &CgroupDir) -> Result<(), CgroupError> {
     let fail = |path: &Path, source| CgroupError::Dir { operation: "create", path: path.to_owned(), source };
     let mut tries = 0;
     loop {
-        // A process that removes another container may also remove the empty parent, just after it was created or found
-        // here.
+        // Removing another container can delete the empty parent at any moment, so retry.
         let mut is_another_try = || {
             tries += 1;
             tries <= MAX_CREATE_ATTEMPTS
@@ -54,7 +53,7 @@ pub(super) fn create_dir(dir: &CgroupDir) -> Result<(), CgroupError> {
     }
 }
 
-/// Makes a new folder accept processes.
+/// Initializes a new cgroup directory so that processes can join it.
 fn prepare(dir: &CgroupDir) -> Result<(), CgroupError> {
     match dir.version {
         Version::V1 if dir.controllers.iter().any(|name| name == "cpuset") => {
@@ -66,8 +65,9 @@ fn prepare(dir: &CgroupDir) -> Result<(), CgroupError> {
     }
 }
 
-/// A new v1 cpuset is empty. It accepts processes only after it has CPUs and memory nodes (cpuset(7)). The
-/// parent may be empty too, if another runtime has just created it and not filled it yet.
+/// Copies a cpuset `file` from the parent, because a v1 cpuset accepts no processes until it has CPUs and
+/// memory nodes (cpuset(7)). Recurses if the parent is empty too, as when another runtime has just created
+/// it.
 fn inherit(path: &Path, file: &str, mount: &Path) -> Result<(), CgroupError> {
     let Some(parent) = path.parent().filter(|parent| parent.starts_with(mount)) else { return Ok(()) };
     let mut value = read(&parent.join(file))?;
@@ -78,8 +78,7 @@ fn inherit(path: &Path, file: &str, mount: &Path) -> Result<(), CgroupError> {
     write(&path.join(file), value.trim())
 }
 
-/// Turns on the controllers for the new folder, in its parent. Controllers that the parent does not have are
-/// left out.
+/// Enables all available controllers in the parent's `cgroup.subtree_control`.
 fn delegate_controllers(dir: &CgroupDir) -> Result<(), CgroupError> {
     let Some(parent) = dir.path.parent() else { return Ok(()) };
     let offered = read(&parent.join("cgroup.controllers"))?;
@@ -87,23 +86,23 @@ fn delegate_controllers(dir: &CgroupDir) -> Result<(), CgroupError> {
     for name in
         offered.split_whitespace().filter(|name| !active.split_whitespace().any(|other| other == *name))
     {
-        // A parent that contains processes refuses this (cgroups(7), no internal processes). A limit that
-        // needs the controller will then report the error.
+        // This fails if the parent contains processes (the "no internal processes" rule in cgroups(7)). The
+        // error surfaces later if a limit needs the controller.
         let _ = write(&parent.join("cgroup.subtree_control"), &format!("+{name}"));
     }
     Ok(())
 }
 
-/// Adds the processes of a group and of all groups below it.
+/// Appends the PIDs of a cgroup and its descendants to `pids`.
 pub(super) fn collect_processes(dir: &Path, pids: &mut Vec<i32>) {
-    // A group that no longer exists has no processes.
+    // Ignore errors: a cgroup that was removed has no processes.
     let _ = Walk::begin(dir).and_then(|mut walk| {
         let mut left = vec![walk.children()?];
         walk.collect(pids);
         while let Some(children) = left.last_mut() {
             match children.pop() {
                 Some(child) => {
-                    // The group may be gone by now.
+                    // The child cgroup may have been removed concurrently.
                     if walk.down(&child).is_ok() {
                         walk.collect(pids);
                         left.push(walk.children()?);
@@ -121,8 +120,8 @@ pub(super) fn collect_processes(dir: &Path, pids: &mut Vec<i32>) {
     });
 }
 
-/// A position in a tree of groups. A container may nest groups below its own deeper than a path can be long.
-/// So this goes down one step at a time, with a single descriptor.
+/// A cursor in a cgroup tree. A container can nest cgroups beyond `PATH_MAX`, so the cursor moves one level
+/// at a time using a single file descriptor.
 struct Walk {
     here: OwnedFd,
 }
@@ -144,7 +143,7 @@ impl Walk {
         Ok(())
     }
 
-    /// Names of the direct children.
+    /// Returns the names of the direct children.
     fn children(&self) -> io::Result<Vec<CString>> {
         let mut names = Vec::new();
         for entry in rustix::fs::Dir::read_from(&self.here)? {
@@ -164,13 +163,13 @@ impl Walk {
         pids.extend(text.unwrap_or_default().lines().filter_map(|line| line.parse::<i32>().ok()));
     }
 
-    /// Removes a child. Waits for processes in it that have just ended.
+    /// Removes a child cgroup, waiting until `deadline` for exiting processes to leave it.
     fn remove(&self, child: &CStr, deadline: Instant) -> io::Result<()> {
         removed(deadline, || Ok(rustix::fs::unlinkat(&self.here, child, AtFlags::REMOVEDIR)?))
     }
 }
 
-/// Repeats the removal of a group without children until its processes are gone.
+/// Retries the removal of a leaf cgroup with backoff while it fails with `EBUSY`.
 fn removed(deadline: Instant, mut remove: impl FnMut() -> io::Result<()>) -> io::Result<()> {
     let mut pause = Duration::from_micros(200);
     loop {
@@ -185,7 +184,7 @@ fn removed(deadline: Instant, mut remove: impl FnMut() -> io::Result<()>) -> io:
     }
 }
 
-/// Removes a group, including the groups that the container created below it.
+/// Removes a cgroup, including any descendants that the container created.
 pub(super) fn remove_tree(dir: &Path, deadline: Instant) -> io::Result<()> {
     match fs::remove_dir(dir) {
         Err(error) if error.raw_os_error() == Some(libc::EBUSY) => {}
@@ -213,7 +212,11 @@ pub(super) fn remove_tree(dir: &Path, deadline: Instant) -> io::Result<()> {
     removed(deadline, || fs::remove_dir(dir))
 }
 
-/// Opens a group's folder on v2. systemd and BPF take such a descriptor.
+/// Opens a cgroup v2 directory, for passing to systemd or bpf(2).
+///
+/// # Errors
+///
+/// Fails if `path` does not exist or is not a readable directory.
 pub fn open_dir(path: &Path) -> io::Result<OwnedFd> {
     Ok(rustix::fs::open(path, DIR_FLAGS, Mode::empty())?)
 }

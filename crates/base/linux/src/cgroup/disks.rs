@@ -1,8 +1,12 @@
-//! The disks for which a group can have limits.
+//! Discovery of the block devices that I/O limits can apply to.
 
 use std::{fs, io};
 
-/// The major and minor numbers of all whole disks that have a medium.
+/// Returns the major and minor numbers of all whole disks with a nonzero size.
+///
+/// # Errors
+///
+/// Fails if `/sys/block` cannot be listed.
 pub fn disks() -> io::Result<Vec<(i64, i64)>> {
     let number = |disk: fs::DirEntry| {
         let read = |name: &str| fs::read_to_string(disk.path().join(name)).ok();

@@ -1,113 +1,114 @@
-//! Errors of control groups.
+//! The cgroup error type.
 
 use std::{io, path::PathBuf};
 
 /// A cgroup operation that failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CgroupError {
-    /// The list of mounts cannot be read.
-    #[error("read {path}")]
+    /// The mount table cannot be read.
+    #[error("failed to read {path}")]
     Detect {
-        /// The file.
+        /// Path of the mountinfo file.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// A folder cannot be created or removed.
-    #[error("{operation} cgroup {path}")]
+    /// A cgroup directory cannot be created, opened or removed.
+    #[error("failed to {operation} cgroup {path}")]
     Dir {
-        /// `create` or `remove`.
+        /// The failed operation: `create`, `open` or `remove`.
         operation: &'static str,
-        /// The folder.
+        /// Path of the cgroup directory.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// The kernel refuses a value.
-    #[error("write {value:?} to {path}")]
+    /// A control file cannot be written, usually because the kernel rejected the value.
+    #[error("failed to write {value:?} to {path}")]
     Write {
-        /// The file.
+        /// Path of the control file.
         path: PathBuf,
-        /// The value.
+        /// The value being written.
         value: String,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
     /// A file cannot be read.
-    #[error("read {path}")]
+    #[error("failed to read {path}")]
     Read {
-        /// The file.
+        /// Path of the unreadable file.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
     /// A limit needs a controller that no hierarchy has.
-    #[error("{setting} needs the {controller} controller, which this host does not offer")]
+    #[error("the {controller} controller is required for {setting} but is not available on this host")]
     NoController {
         /// The requested setting.
         setting: String,
         /// The missing controller.
         controller: String,
     },
-    /// A file of v2 was requested, but the controller is not on v2.
+    /// A `unified` setting requires a controller that is not attached to cgroup v2.
     #[error(
-        "unified: {file} needs the controller {controller} on cgroup v2, which this host does not offer there"
+        "unified: {file} requires the {controller} controller, which is not available on cgroup v2 on this \
+         host"
     )]
     NotUnified {
-        /// The file.
+        /// Name of the requested control file.
         file: String,
         /// The missing controller.
         controller: String,
     },
-    /// The requested name of a v2 file is not a file name.
-    #[error("unified: {0:?} is no name of a cgroup file")]
+    /// A `unified` key is not a plain file name.
+    #[error("unified: {0:?} is not a valid cgroup file name")]
     NotAFile(String),
-    /// The limit is below the present usage.
+    /// The new memory limit is below the current usage.
     #[error("unable to set memory limit to {limit} (current usage: {usage})")]
     InUse {
-        /// The requested limit.
+        /// The requested limit in bytes.
         limit: i64,
-        /// The present usage.
+        /// The current usage in bytes.
         usage: i64,
     },
-    /// A path that would leave the hierarchy.
+    /// The cgroup path would escape the hierarchy.
     #[error("cgroup path {0:?} must not contain '..'")]
     Path(String),
-    /// The group below another one does not exist.
-    #[error("there is no cgroup {path:?} below the container's own (controller: {controller})")]
+    /// The requested sub-cgroup does not exist.
+    #[error("cgroup {path:?} not found under the container's cgroup (controller: {controller})")]
     NoGroup {
-        /// Its path.
+        /// Path relative to the container's cgroup.
         path: String,
         /// The controller whose hierarchy was searched.
         controller: String,
     },
-    /// The device filter of v2 cannot be loaded.
-    #[error("load the device filter of cgroup {path}")]
+    /// The eBPF device filter cannot be loaded or attached (v2).
+    #[error("failed to load the device filter for cgroup {path}")]
     DeviceFilter {
-        /// The group.
+        /// Path of the cgroup directory.
         path: PathBuf,
-        /// The cause.
+        /// The underlying system call error.
         #[source]
         source: io::Error,
     },
-    /// The group did not freeze, thaw or become empty in time.
-    #[error("cgroup {path} did not become {wanted} within {seconds} s")]
+    /// The cgroup did not freeze, thaw or become empty in time.
+    #[error("cgroup {path} did not become {wanted} within {seconds}s")]
     Timeout {
-        /// The group.
+        /// Path of the cgroup directory.
         path: PathBuf,
         /// The expected state: `frozen`, `thawed` or `empty`.
         wanted: &'static str,
-        /// The time limit.
+        /// The timeout, in seconds.
         seconds: u64,
     },
 }
 
 impl CgroupError {
-    /// Whether a file or folder of the group is not there.
+    /// Returns whether the error was caused by a missing cgroup file or directory.
     pub(super) fn is_missing(&self) -> bool {
         match self {
             Self::Dir { source, .. } | Self::Write { source, .. } | Self::Read { source, .. } => {
@@ -118,7 +119,8 @@ impl CgroupError {
     }
 }
 
-/// Whether a group is not there. The kernel says `ENODEV` if it was removed after its path was resolved.
+/// Returns whether `error` means that the cgroup does not exist. The kernel returns `ENODEV` if the cgroup
+/// was removed after path resolution.
 pub(super) fn is_gone(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV))
 }

@@ -1,4 +1,4 @@
-//! Freezing, thawing and killing all processes of a group.
+//! Freezing, thawing and killing the processes in a cgroup.
 
 use std::{
     io,
@@ -9,7 +9,11 @@ use std::{
 use super::{Cgroup, CgroupError, OPERATION_TIMEOUT, read, write};
 
 impl Cgroup {
-    /// Stops every process until [`Cgroup::thaw`].
+    /// Suspends all processes in the cgroup until [`Cgroup::thaw`] is called.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the freezer is unavailable or inaccessible, or the cgroup is not frozen within 10 seconds.
     pub fn freeze(&self) -> Result<(), CgroupError> {
         if let Some(dir) = self.v1("freezer") {
             let state = dir.path.join("freezer.state");
@@ -22,7 +26,11 @@ impl Cgroup {
         self.freeze_unified("1", "frozen", "frozen 1")
     }
 
-    /// Lets the processes run again.
+    /// Resumes the processes in a frozen cgroup.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the freezer is unavailable or inaccessible, or the cgroup is not thawed within 10 seconds.
     pub fn thaw(&self) -> Result<(), CgroupError> {
         if let Some(dir) = self.v1("freezer") {
             let state = dir.path.join("freezer.state");
@@ -43,7 +51,7 @@ impl Cgroup {
         await_state(&dir.path, wanted, || Ok(read(&events)?.lines().any(|l| l == line)))
     }
 
-    /// Whether it is frozen.
+    /// Returns whether the cgroup is frozen or freezing.
     pub fn is_frozen(&self) -> bool {
         if let Some(dir) = self.v1("freezer") {
             return read(&dir.path.join("freezer.state")).is_ok_and(|state| state.trim() != "THAWED");
@@ -52,13 +60,18 @@ impl Cgroup {
             .is_some_and(|dir| read(&dir.path.join("cgroup.freeze")).is_ok_and(|state| state.trim() == "1"))
     }
 
-    /// Kills all processes in the group, and waits until it is empty.
+    /// Kills all processes in the cgroup and waits until it is empty.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `cgroup.kill` cannot be written, a frozen cgroup cannot be thawed, or processes remain after
+    /// 10 seconds.
     pub fn kill_all(&self) -> Result<(), CgroupError> {
         if let Some(dir) = self.unified()
             && dir.path.join("cgroup.kill").exists()
         {
-            // This does not reach processes that are only in a v1 folder (of a runtime that does not use v2).
-            // The loop below does.
+            // `cgroup.kill` misses processes that a v1-only runtime left out of the v2 cgroup. The loop below
+            // kills those.
             write(&dir.path.join("cgroup.kill"), "1").or_else(ignore_missing)?;
         }
         let own = std::process::id().cast_signed();
@@ -67,12 +80,12 @@ impl Cgroup {
             let pids: Vec<i32> = self.processes().into_iter().filter(|pid| *pid != own).collect();
             for pid in &pids {
                 if let Some(pid) = rustix::process::Pid::from_raw(*pid) {
-                    // The process may be gone already.
+                    // The process may already have exited.
                     let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
                 }
             }
             if !pids.is_empty() && self.is_frozen() {
-                // A frozen v1 group receives SIGKILL only after it was thawed.
+                // On v1, SIGKILL is delivered to frozen processes only after they are thawed.
                 self.thaw()?;
             }
             Ok(pids.is_empty())

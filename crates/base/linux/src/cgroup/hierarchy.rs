@@ -1,11 +1,11 @@
-//! The mounted hierarchies of a host: v1, v2, or both side by side.
+//! Discovery of the host's cgroup hierarchies (v1, v2 or hybrid).
 
 use std::path::PathBuf;
 
 use super::CgroupError;
 use crate::pseudo_file;
 
-/// The two kinds of hierarchies.
+/// The cgroup version of a hierarchy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
     /// A v1 hierarchy for some controllers.
@@ -17,24 +17,25 @@ pub enum Version {
 /// One mounted hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hierarchy {
-    /// Its kind.
+    /// Whether this is a v1 or the v2 hierarchy.
     pub version: Version,
-    /// Its controllers. A named hierarchy has `name=systemd` or similar; for v2 this is the list at its root.
+    /// The attached controllers, or an entry such as `name=systemd` for a named hierarchy. On v2, the root's
+    /// `cgroup.controllers`.
     pub controllers: Vec<String>,
-    /// Its mount point.
+    /// The mount point, at or below `/sys/fs/cgroup`.
     pub mount: PathBuf,
 }
 
-/// How the hierarchies of a host are laid out.
+/// The combination of cgroup versions mounted on a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Layout {
-    /// None is mounted.
+    /// No cgroup filesystem is mounted.
     None,
-    /// v1 only.
+    /// Only cgroup v1 is mounted.
     Legacy,
-    /// v1 for the controllers, with v2 beside it.
+    /// Controllers use cgroup v1, and v2 is mounted alongside.
     Hybrid,
-    /// v2 only.
+    /// Only cgroup v2 is mounted.
     Unified,
 }
 
@@ -45,7 +46,11 @@ pub struct Hierarchies {
 }
 
 impl Hierarchies {
-    /// Finds them in the calling process's mount table.
+    /// Discovers the hierarchies from the calling process's mount table.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `/proc/self/mountinfo` cannot be read.
     pub fn detect() -> Result<Hierarchies, CgroupError> {
         let path = PathBuf::from("/proc/self/mountinfo");
         let text =
@@ -91,8 +96,8 @@ impl Hierarchies {
                 })
                 .map(str::to_owned)
                 .collect();
-            // The same hierarchy can be mounted in several places. The first one counts, and there is only
-            // one v2.
+            // A hierarchy can be mounted more than once, so keep the first mount. All v2 mounts are the same
+            // hierarchy.
             let known = list.iter().any(|other| {
                 other.version == version && (version == Version::V2 || other.controllers == controllers)
             });
@@ -103,12 +108,12 @@ impl Hierarchies {
         Hierarchies { list }
     }
 
-    /// The hierarchies.
+    /// Iterates over the hierarchies in mount table order.
     pub fn iter(&self) -> impl Iterator<Item = &Hierarchy> {
         self.list.iter()
     }
 
-    /// Only the unified hierarchy, as if there were no others.
+    /// Returns a copy that contains only the unified hierarchy.
     #[must_use]
     pub fn only_unified(&self) -> Hierarchies {
         Hierarchies {
@@ -116,7 +121,7 @@ impl Hierarchies {
         }
     }
 
-    /// The layout.
+    /// Returns which cgroup versions are mounted.
     pub fn layout(&self) -> Layout {
         let has = |version: Version| self.list.iter().any(|hierarchy| hierarchy.version == version);
         match (has(Version::V1), has(Version::V2)) {
@@ -127,7 +132,7 @@ impl Hierarchies {
         }
     }
 
-    /// The controllers of all hierarchies.
+    /// Returns the controllers of all hierarchies.
     pub fn controllers(&self) -> Vec<&str> {
         self.list.iter().flat_map(|hierarchy| hierarchy.controllers.iter().map(String::as_str)).collect()
     }

@@ -1,4 +1,4 @@
-//! Limits, independent of the cgroup version. `v1` and `v2` turn them into files.
+//! Version-independent resource limits. The `v1` and `v2` submodules translate them to control file writes.
 
 mod v1;
 mod v2;
@@ -9,26 +9,26 @@ use std::collections::BTreeMap;
 
 use super::DeviceRule;
 
-/// All limits. `None` leaves a limit as it is.
+/// A cgroup's resource limits. `None` leaves a limit unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// Memory.
+    /// Memory and swap limits.
     pub memory: MemoryLimits,
-    /// CPU.
+    /// CPU weight, bandwidth and cpuset settings.
     pub cpu: CpuLimits,
-    /// Number of processes. A negative number means no limit, and 0 changes nothing.
+    /// Maximum number of processes. Negative means unlimited; 0 leaves the limit unchanged.
     pub pids: Option<i64>,
-    /// Block devices.
+    /// Block I/O weights and throttling.
     pub block: BlockLimits,
-    /// Limits for huge pages: page size (`2MB`) and bytes.
+    /// Huge page limits, as a page size (such as `2MB`) and a limit in bytes.
     pub huge_pages: Vec<(String, u64)>,
-    /// Class of net_cls (v1).
+    /// The `net_cls` class ID (v1 only).
     pub network_class: Option<u32>,
-    /// Interface and priority of net_prio (v1).
+    /// `net_prio` priorities by interface name (v1 only).
     pub network_priorities: Vec<(String, u32)>,
-    /// Device, HCA handles, HCA objects.
+    /// RDMA limits, as a device name and its maximum numbers of HCA handles and HCA objects.
     pub rdma: Vec<(String, Option<u32>, Option<u32>)>,
-    /// Files of v2 with their content.
+    /// Raw cgroup v2 values, keyed by control file name.
     pub unified: BTreeMap<String, String>,
     /// Device rules in order. An empty list changes nothing.
     pub devices: Vec<DeviceRule>,
@@ -41,32 +41,32 @@ pub struct MemoryLimits {
     pub limit: Option<i64>,
     /// Soft limit.
     pub reservation: Option<i64>,
-    /// Memory and swap together.
+    /// Combined limit for memory and swap.
     pub swap: Option<i64>,
     /// Limit for TCP buffers (v1).
     pub kernel_tcp: Option<i64>,
-    /// 0 to 100 (v1).
+    /// Swappiness, from 0 to 100 (v1 only).
     pub swappiness: Option<u64>,
-    /// Pause processes instead of killing them (v1).
+    /// Whether to suspend processes instead of killing them when memory runs out (v1 only).
     pub disable_oom_killer: Option<bool>,
-    /// Include the groups below (v1; kernels before 5.11 have the choice).
+    /// Whether accounting includes descendant cgroups (v1 only; configurable before Linux 5.11).
     pub use_hierarchy: Option<bool>,
-    /// Refuse a limit below the present usage.
+    /// Whether to reject a limit below the current usage.
     pub check_before_update: bool,
 }
 
 /// CPU limits.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CpuLimits {
-    /// Weight, 2 to 262144.
+    /// Relative CPU weight, from 2 to 262144.
     pub shares: Option<u64>,
-    /// Microseconds in each period; 0 or less means no limit.
+    /// CPU time allowed per period, in microseconds. Negative means unlimited; 0 is treated as unset.
     pub quota: Option<i64>,
     /// Length of a period in microseconds.
     pub period: Option<u64>,
     /// Unused microseconds that may be saved for later periods.
     pub burst: Option<u64>,
-    /// Real-time microseconds in each period (v1).
+    /// Real-time CPU time allowed per period, in microseconds (v1 only).
     pub realtime_runtime: Option<i64>,
     /// Length of a real-time period in microseconds (v1).
     pub realtime_period: Option<u64>,
@@ -74,59 +74,59 @@ pub struct CpuLimits {
     pub cpus: Option<String>,
     /// The allowed memory nodes.
     pub mems: Option<String>,
-    /// 1 makes the group idle.
+    /// The `cpu.idle` value: 1 schedules the cgroup like `SCHED_IDLE`.
     pub idle: Option<i64>,
 }
 
 /// A rate limit for one device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rate {
-    /// Major number.
+    /// The device's major number.
     pub major: i64,
-    /// Minor number.
+    /// The device's minor number.
     pub minor: i64,
-    /// Rate in a second; 0 means no limit.
+    /// Bytes or operations per second; 0 means unlimited.
     pub rate: u64,
 }
 
-/// Limits of block devices.
+/// Block I/O limits.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BlockLimits {
-    /// Weight, 10 to 1000.
+    /// Relative I/O weight, from 10 to 1000.
     pub weight: Option<u16>,
-    /// Weight compared with the groups below (v1).
+    /// Weight of the cgroup's own tasks relative to its child cgroups (v1 only).
     pub leaf_weight: Option<u16>,
-    /// Weights by device. They are stored in the field for the rate.
+    /// Per-device weights, stored in [`Rate::rate`].
     pub device_weights: Vec<Rate>,
-    /// The same compared with the groups below (v1).
+    /// Per-device leaf weights, stored in [`Rate::rate`] (v1 only).
     pub device_leaf_weights: Vec<Rate>,
-    /// Bytes read in a second.
+    /// Per-device read limits, in bytes per second.
     pub read_bytes: Vec<Rate>,
-    /// Bytes written in a second.
+    /// Per-device write limits, in bytes per second.
     pub write_bytes: Vec<Rate>,
-    /// Reads in a second.
+    /// Per-device read limits, in operations per second.
     pub read_operations: Vec<Rate>,
-    /// Writes in a second.
+    /// Per-device write limits, in operations per second.
     pub write_operations: Vec<Rate>,
 }
 
-/// One value for one file.
+/// A value to write to a cgroup control file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// The controller with this file.
+    /// The controller that provides the file.
     pub controller: String,
-    /// The file and its value, followed by alternatives for kernels that have another file instead.
+    /// File name and value pairs in order of preference. The first file that exists is written.
     pub choices: Vec<(String, String)>,
-    /// What happens if the kernel has none of these files.
+    /// The behavior if none of the files exists.
     pub absence: IfMissing,
 }
 
-/// What happens if the kernel does not have a file.
+/// The behavior when the kernel lacks a setting's control file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IfMissing {
-    /// It is an error.
+    /// Applying the limits fails.
     Error,
-    /// The setting is skipped, and the caller is told.
+    /// The setting is skipped and reported to the caller.
     Report,
     /// The setting is skipped silently, because the file only refines another one.
     Fine,
@@ -182,12 +182,12 @@ impl SettingList {
     }
 }
 
-/// Present values that new values depend on.
+/// Current limits that are needed to compute a partial update.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CurrentLimits {
-    /// memory.max of v2.
+    /// The v2 `memory.max` value in bytes; `None` if unlimited or not read.
     pub memory_max: Option<i64>,
-    /// First word of cpu.max of v2.
+    /// The quota field of the v2 `cpu.max` file; `None` if not read.
     pub cpu_max: Option<String>,
 }
 

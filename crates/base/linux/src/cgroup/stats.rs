@@ -1,5 +1,4 @@
-//! The resource usage of a group: CPU, memory, processes, block devices. The data has the same form on v1 and
-//! v2.
+//! Resource usage of a cgroup (CPU, memory, PIDs and block I/O), in a format common to v1 and v2.
 
 use std::{
     collections::BTreeMap,
@@ -11,67 +10,67 @@ use std::{
 use super::{Cgroup, CgroupError, Version};
 use crate::pseudo_file;
 
-/// One reading. A controller that the host lacks reads as zero.
+/// A snapshot of a cgroup's resource usage. Values of unavailable controllers are zero.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// CPU time.
+    /// CPU time and throttling.
     pub cpu: CpuStats,
-    /// Memory.
+    /// Memory usage and limits.
     pub memory: MemoryStats,
-    /// Processes.
+    /// Process count and limit.
     pub pids: PidsStats,
-    /// Block devices.
+    /// I/O totals per block device.
     pub block: Vec<BlockStats>,
-    /// Huge pages.
+    /// Huge page usage per page size.
     pub huge_pages: Vec<HugePageStats>,
 }
 
-/// Use of huge pages of one size, in bytes.
+/// Huge page usage for one page size.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HugePageStats {
-    /// Size of the pages: `2MB`, `1GB`.
+    /// The page size, such as `2MB` or `1GB`.
     pub size: String,
-    /// Present usage.
+    /// Current usage in bytes.
     pub usage: u64,
-    /// Highest usage (v1).
+    /// Peak usage in bytes (v1 only).
     pub max_usage: u64,
-    /// How often the limit was hit.
+    /// Number of times the limit was hit.
     pub failures: u64,
 }
 
 /// CPU time in nanoseconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CpuStats {
-    /// Total time.
+    /// Total CPU time in nanoseconds.
     pub usage: u64,
-    /// Time in user mode.
+    /// User time in nanoseconds.
     pub user: u64,
-    /// Time in the kernel.
+    /// System time in nanoseconds.
     pub system: u64,
-    /// Time on each CPU (v1).
+    /// Time per CPU in nanoseconds (v1 only).
     pub per_cpu: Vec<u64>,
     /// Number of elapsed enforcement periods.
     pub periods: u64,
-    /// Number of periods in which the group was throttled.
+    /// Number of periods in which the cgroup was throttled.
     pub throttled_periods: u64,
-    /// Total time for which it was throttled.
+    /// Total throttled time in nanoseconds.
     pub throttled: u64,
 }
 
-/// Memory in bytes.
+/// Memory usage and limits.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MemoryStats {
-    /// Present usage, including the page cache.
+    /// Current usage in bytes, including the page cache.
     pub usage: u64,
-    /// Highest usage.
+    /// Peak usage in bytes.
     pub max_usage: u64,
-    /// The limit; u64::MAX if there is none.
+    /// The memory limit in bytes, or `u64::MAX` if unlimited.
     pub limit: u64,
-    /// How often the limit was hit.
+    /// Number of times the limit was hit.
     pub failures: u64,
-    /// Present usage of swap (v2; for v1 see [`super::Details::memory_and_swap`]).
+    /// Current swap usage in bytes (v2 only; for v1, see [`super::Details::memory_and_swap`]).
     pub swap_usage: u64,
-    /// The swap limit (v2); u64::MAX if there is none.
+    /// The swap limit in bytes, or `u64::MAX` if unlimited (v2 only).
     pub swap_limit: u64,
     /// The values of memory.stat.
     pub detail: BTreeMap<String, u64>,
@@ -79,29 +78,29 @@ pub struct MemoryStats {
     pub v2: bool,
 }
 
-/// Number of processes.
+/// Statistics from the `pids` controller.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PidsStats {
-    /// Present number.
+    /// Current number of processes and threads.
     pub current: u64,
-    /// The limit, if there is one.
+    /// The PID limit, or `None` if unlimited.
     pub limit: Option<u64>,
 }
 
-/// Totals of one block device.
+/// Cumulative I/O on one block device.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct BlockStats {
-    /// Major number.
+    /// The device's major number.
     pub major: u64,
-    /// Minor number.
+    /// The device's minor number.
     pub minor: u64,
     /// Bytes read.
     pub read_bytes: u64,
     /// Bytes written.
     pub write_bytes: u64,
-    /// Reads.
+    /// Number of read operations.
     pub reads: u64,
-    /// Writes.
+    /// Number of write operations.
     pub writes: u64,
 }
 
@@ -115,10 +114,11 @@ pub(super) fn refused_forks(group: &Cgroup) -> u64 {
     flat(&text).get("max").copied().unwrap_or(0)
 }
 
-/// v1 reports memory kills on an eventfd (Documentation/admin-guide/cgroup-v1/memory.rst, 10), v2 by a change
-/// of memory.events.
+/// Watches for OOM kills with an eventfd on v1 (Documentation/admin-guide/cgroup-v1/memory.rst, section 10),
+/// or with inotify on `memory.events` on v2.
 pub(super) fn oom_watch(group: &Cgroup) -> Result<OwnedFd, CgroupError> {
-    let missing = CgroupError::NoController { setting: "memory kills".into(), controller: "memory".into() };
+    let missing =
+        CgroupError::NoController { setting: "OOM notifications".into(), controller: "memory".into() };
     let (dir, version) = group.dir_of("memory").ok_or(missing)?;
     let fail = |path: &Path, source: io::Error| CgroupError::Read { path: path.to_owned(), source };
     if version == Version::V1 {
@@ -196,7 +196,7 @@ fn cpu_v2(group: &Cgroup) -> CpuStats {
     }
 }
 
-/// v1 shows "no limit" as this number, the largest one that is a multiple of the page size.
+/// The value that cgroup v1 reports for "unlimited": `i64::MAX` rounded down to the page size.
 pub const V1_UNLIMITED: u64 = 0x7fff_ffff_ffff_f000;
 
 fn memory_v1(group: &Cgroup) -> MemoryStats {
@@ -223,14 +223,14 @@ fn memory_v2(group: &Cgroup) -> MemoryStats {
         limit: number(file("memory.max")).unwrap_or(u64::MAX),
         failures: events.get("max").copied().unwrap_or(0),
         swap_usage: number(file("memory.swap.current")).unwrap_or(0),
-        // Without the file, the kernel has no swap.
+        // The file is missing if the kernel has no swap support.
         swap_limit: file("memory.swap.max").map_or(0, |text| text.trim().parse().unwrap_or(u64::MAX)),
         detail: flat(&file("memory.stat").unwrap_or_default()),
         v2: true,
     }
 }
 
-/// The names of the files contain the page sizes that the kernel supports.
+/// Reads huge page usage, discovering the supported page sizes from the control file names.
 fn huge_pages(group: &Cgroup) -> Vec<HugePageStats> {
     let Some((dir, version)) = group.dir_of("hugetlb") else { return Vec::new() };
     let suffix = if version == Version::V1 { ".usage_in_bytes" } else { ".current" };
@@ -269,7 +269,7 @@ fn device(text: &str) -> Option<(u64, u64)> {
 fn block_v1(group: &Cgroup) -> Vec<BlockStats> {
     let mut devices: BTreeMap<(u64, u64), BlockStats> = BTreeMap::new();
     for (file, bytes) in [("blkio.throttle.io_service_bytes", true), ("blkio.throttle.io_serviced", false)] {
-        // This includes groups that the container created below its own.
+        // The recursive file includes child cgroups created by the container.
         let recursive = format!("{file}_recursive");
         let text = group.file("blkio", &recursive, &recursive).or_else(|| group.file("blkio", file, file));
         let text = text.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! One message: a method call, its answer, or a signal (D-Bus Specification, "Message Format").
+//! Encoding and decoding of D-Bus messages (D-Bus Specification, "Message Format").
 
 use super::value::{Reader, Value, align_out};
 
@@ -8,9 +8,9 @@ pub enum Kind {
     /// A method call.
     #[default]
     Call,
-    /// The answer to a call.
+    /// A successful reply to a method call.
     Return,
-    /// The failure of a call.
+    /// An error reply to a method call.
     Error,
     /// A signal.
     Signal,
@@ -19,29 +19,29 @@ pub enum Kind {
 /// A message. Missing fields are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Message {
-    /// Its kind.
+    /// The message type.
     pub kind: Kind,
-    /// Its serial number, if it was received.
+    /// The sender's serial number. Set only on received messages.
     pub serial: u32,
-    /// The object.
+    /// The object path.
     pub path: String,
-    /// The interface.
+    /// The interface that defines `member`.
     pub interface: String,
-    /// The method or signal.
+    /// The method or signal name.
     pub member: String,
     /// Name of the error.
     pub error: String,
-    /// Serial number of the call that it answers.
+    /// Serial number of the call being replied to, or 0 if this is not a reply.
     pub reply_serial: u32,
-    /// The receiver.
+    /// The recipient's bus name.
     pub destination: String,
-    /// The sender.
+    /// The sender's unique bus name.
     pub sender: String,
-    /// Its arguments.
+    /// The arguments or return values.
     pub body: Vec<Value>,
 }
 
-/// Numbers of the header fields.
+/// Header field codes.
 const PATH: u8 = 1;
 const INTERFACE: u8 = 2;
 const MEMBER: u8 = 3;
@@ -52,7 +52,7 @@ const SENDER: u8 = 7;
 const SIGNATURE: u8 = 8;
 
 impl Message {
-    /// A call of a method without arguments.
+    /// Creates a method call without arguments.
     pub fn call(destination: &str, path: &str, interface: &str, member: &str) -> Message {
         Message {
             path: path.to_owned(),
@@ -63,25 +63,25 @@ impl Message {
         }
     }
 
-    /// A method call to the bus itself.
+    /// Creates a method call to the bus itself.
     pub fn bus_call(member: &str) -> Message {
         Message::call("org.freedesktop.DBus", "/org/freedesktop/DBus", "org.freedesktop.DBus", member)
     }
 
-    /// The answer to this call.
+    /// Creates a reply to this call.
     pub fn answer(&self, body: Vec<Value>) -> Message {
         let (reply_serial, destination) = (self.serial, self.sender.clone());
         Message { kind: Kind::Return, reply_serial, destination, body, ..Message::default() }
     }
 
-    /// Adds arguments.
+    /// Sets the message's arguments.
     #[must_use]
     pub fn with(mut self, body: Vec<Value>) -> Message {
         self.body = body;
         self
     }
 
-    /// The message as bytes, little-endian.
+    /// Serializes the message in little-endian byte order.
     pub(super) fn encode(&self, serial: u32) -> Vec<u8> {
         let kind = match self.kind {
             Kind::Call => 1,
@@ -166,7 +166,7 @@ impl Message {
     }
 }
 
-/// Length of the whole message, from its first 16 bytes.
+/// Computes a message's total length from its first 16 bytes.
 pub(super) fn length(head: &[u8; 16]) -> Option<usize> {
     let number = |at: usize| {
         let bytes = [head[at], head[at + 1], head[at + 2], head[at + 3]];

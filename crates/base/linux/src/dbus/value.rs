@@ -1,49 +1,49 @@
-//! Values in messages, with their signatures and their encoding (D-Bus Specification, "Type System").
+//! D-Bus values, their type signatures and their wire encoding (D-Bus Specification, "Type System").
 
-/// One value.
+/// A typed D-Bus value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    /// `y`.
+    /// A byte (type code `y`).
     Byte(u8),
-    /// `b`.
+    /// A boolean (type code `b`).
     Bool(bool),
-    /// `u`.
+    /// An unsigned 32-bit integer (type code `u`).
     U32(u32),
-    /// `i`.
+    /// A signed 32-bit integer (type code `i`).
     I32(i32),
-    /// `t`.
+    /// An unsigned 64-bit integer (type code `t`).
     U64(u64),
-    /// `x`.
+    /// A signed 64-bit integer (type code `x`).
     I64(i64),
-    /// `s`.
+    /// A UTF-8 string (type code `s`).
     Str(String),
-    /// `o`.
+    /// An object path (type code `o`).
     Path(String),
-    /// `g`.
+    /// A type signature (type code `g`).
     Signature(String),
-    /// `a`, with the signature of its members.
+    /// An array (type code `a`), as its element signature and its elements.
     Array(String, Vec<Value>),
-    /// `(…)`.
+    /// A struct (signature `(…)`).
     Struct(Vec<Value>),
-    /// `v`.
+    /// A value that carries its own signature (type code `v`).
     Variant(Box<Value>),
 }
 
-/// The deepest nesting that is read. The specification allows 32 levels of each kind.
+/// Maximum nesting depth when decoding. The specification allows 32 levels per container type.
 const MAX_DEPTH: u32 = 32;
 
 impl Value {
-    /// A string.
+    /// Creates a string value.
     pub fn str(text: impl Into<String>) -> Value {
         Value::Str(text.into())
     }
 
-    /// A variant.
+    /// Wraps `value` in a variant.
     pub fn variant(value: Value) -> Value {
         Value::Variant(Box::new(value))
     }
 
-    /// The text of a string or an object path.
+    /// Returns the contents of a string, object path or signature.
     pub fn as_str(&self) -> Option<&str> {
         match self {
             Value::Str(text) | Value::Path(text) | Value::Signature(text) => Some(text),
@@ -51,7 +51,7 @@ impl Value {
         }
     }
 
-    /// Its signature.
+    /// Returns the value's type signature.
     pub fn signature(&self) -> String {
         match self {
             Value::Byte(_) => "y".into(),
@@ -71,7 +71,7 @@ impl Value {
         }
     }
 
-    /// Appends its bytes, little-endian, to a message.
+    /// Appends the value's little-endian encoding to `out`.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         align_out(out, alignment(self.signature().as_bytes().first().copied().unwrap_or(b'y')));
         match self {
@@ -125,7 +125,7 @@ pub(super) fn align_out(out: &mut Vec<u8>, alignment: usize) {
     out.resize(out.len().next_multiple_of(alignment), 0);
 }
 
-/// Reads values from a message. No input can make it panic.
+/// A value decoder that never panics on malformed input.
 pub(super) struct Reader<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -186,7 +186,7 @@ impl<'a> Reader<'a> {
             b'b' => Value::Bool(self.number::<4>()? != 0),
             b'u' | b'h' => Value::U32(self.number::<4>()? as u32),
             b'i' => Value::I32((self.number::<4>()? as u32).cast_signed()),
-            // Types that nothing here needs are returned as the next larger one.
+            // Types that no caller needs are decoded into an unsigned integer large enough to hold them.
             b'n' | b'q' => Value::U32(self.number::<2>()? as u32),
             b't' | b'd' => Value::U64(self.number::<8>()?),
             b'x' => Value::I64(self.number::<8>()?.cast_signed()),
@@ -299,7 +299,7 @@ mod tests {
         for bad in ["a", "(", "(s", "z", "a(", "v"] {
             assert_eq!(Reader::new(&[0; 4], 0, false).all(bad), None, "{bad}");
         }
-        // These are nested variants.
+        // Variants nested beyond the depth limit.
         let nested: Vec<u8> = b"\x01v\0".repeat(100);
         assert_eq!(Reader::new(&nested, 0, false).all("v"), None);
     }

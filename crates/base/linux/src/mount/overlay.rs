@@ -1,4 +1,4 @@
-//! Overlay mounts with many lower folders, on kernels that accept them one by one and on older ones.
+//! Overlay mounts with many lower layers, with a fallback for kernels that lack `lowerdir+`.
 
 use std::{
     io,
@@ -17,24 +17,30 @@ use crate::{
 /// Longest value for fsconfig(2), which copies at most 256 bytes including the terminating zero.
 const MAX_VALUE_LEN: usize = 255;
 
-/// The attribute by which overlayfs knows an opaque folder. Only root of the host may use the trusted ones.
+/// Returns the name of the extended attribute that marks an opaque overlayfs directory. `trusted.*`
+/// attributes require root in the initial user namespace.
 pub fn opaque_mark() -> &'static str {
     if userns::is_initial() { "trusted.overlay.opaque" } else { "user.overlay.opaque" }
 }
 
-/// What is special about an overlay.
+/// Options for an overlay mount.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct OverlayOptions<'a> {
-    /// Nothing is synchronised to the disk.
+    /// Whether to skip all syncs to disk (the `volatile` mount option).
     pub volatile: bool,
-    /// The label of all its files under SELinux.
+    /// The SELinux label for all files in the mount.
     pub label: Option<&'a str>,
-    /// It shows the owners of its layers as a user namespace with these maps has them. On the disk they stay as they are.
+    /// An ID mapping to apply to file ownership in the layers. Ownership on disk is unchanged.
     pub shift: Option<&'a IdMap>,
 }
 
 impl DetachedMount {
-    /// Mounts an overlay of the folders `lower` (the topmost first) under `upper`.
+    /// Creates an overlay mount. `lower` lists the layers from top to bottom, and `upper` holds the upper and
+    /// work directories.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a directory is missing, or the kernel rejects the layers or options.
     pub fn overlay(
         lower: &[PathBuf],
         upper: Option<(&Path, &Path)>,
@@ -44,7 +50,13 @@ impl DetachedMount {
         joined(lower, upper, &flags(volatile, user_xattr))
     }
 
-    /// The same with options. To be shifted, the upper folder and the work folder must have the same parent.
+    /// Creates an overlay mount like [`Self::overlay`], with more options. For ID mapping, the upper and work
+    /// directories must have the same parent.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a directory is missing, the layers cannot be ID-mapped, or the kernel rejects the layers or
+    /// options.
     pub fn overlay_with(
         lower: &[PathBuf],
         upper: Option<(&Path, &Path)>,
@@ -58,10 +70,15 @@ impl DetachedMount {
         }
     }
 
-    /// The same for kernels before 6.7, where one option contains all lower folders. The option may have only
-    /// 255 bytes. So the folders are named by the numbers of their descriptors, relative to /proc/self/fd. If
-    /// there are too many, some are combined in read-only overlays of their own, which the kernel allows one
-    /// level deep.
+    /// Creates an overlay mount using a single `lowerdir` option, for kernels before 6.7.
+    ///
+    /// The option is limited to 255 bytes, so layers are named by file descriptor number, relative to
+    /// `/proc/self/fd`. If they still do not fit, they are grouped into intermediate read-only overlays; the
+    /// kernel allows one level of nesting.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a directory or `/proc/self/fd` cannot be opened, or the kernel rejects the layers or options.
     pub fn overlay_by_descriptors(
         lower: &[PathBuf],
         upper: Option<(&Path, &Path)>,
@@ -78,8 +95,8 @@ fn joined(
     flags: &[Parameter<'_>],
 ) -> Result<DetachedMount, MountError> {
     match one_by_one(lower, upper, flags) {
-        // Linux before 6.7 does not know lowerdir+. It reports that at this option or, before 6.5, only
-        // at the end.
+        // Linux before 6.7 rejects `lowerdir+`, either when the option is set or, before 6.5, when the
+        // filesystem is created.
         Err(MountError::Option { source, .. } | MountError::Create { source, .. })
             if source.raw_os_error() == Some(libc::EINVAL) =>
         {
@@ -106,15 +123,15 @@ fn by_descriptors(
     made
 }
 
-/// An overlay of id-mapped layers (Linux 5.19). Before 6.15 layers must be attached, so a thread does that in a mount
-/// namespace that ends with it.
+/// Creates an overlay of ID-mapped layers (Linux 5.19). Before Linux 6.15 the layers must be attached, so a
+/// thread attaches them in a temporary mount namespace.
 fn shifted(
     lower: &[PathBuf],
     upper: Option<(&Path, &Path)>,
     flags: &[Parameter<'_>],
     shift: &IdMap,
 ) -> Result<DetachedMount, MountError> {
-    let failed = |source| MountError::Root { operation: "shift the owners of the layers", source };
+    let failed = |source| MountError::Root { operation: "ID-map the layers", source };
     let maps = shift.namespace().map_err(failed)?;
     let private = Attributes::propagation(Propagation::Private);
     let mapped = |path: &Path| {
@@ -127,7 +144,8 @@ fn shifted(
     let join = || {
         namespace::unshare(Namespaces::MOUNT).map_err(failed)?;
         set_attributes(open(Path::new("/"))?.as_fd(), Depth::Recursive, private).map_err(failed)?;
-        // Any folder would do. They hide each other there, and are named by their descriptors.
+        // The mount point is arbitrary. The layers shadow each other there, but are referenced by file
+        // descriptor.
         let attach = |tree: DetachedMount| tree.attach(open(Path::new("/sys"))?.as_fd());
         let attached = trees.into_iter().map(attach).collect::<Result<Vec<_>, _>>()?;
         let paths: Vec<PathBuf> =
@@ -169,7 +187,7 @@ fn open(path: &Path) -> Result<OwnedFd, MountError> {
         .map_err(|error| MountError::Bind { path: path.to_owned(), source: error.into() })
 }
 
-/// Makes /proc/self/fd the working folder of this thread only. Returns the previous one.
+/// Changes only this thread's working directory to `/proc/self/fd`, and returns the previous one.
 fn enter_descriptors() -> io::Result<OwnedFd> {
     super::unshare_file_system()?;
     let back = rustix::fs::open(".", OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
@@ -192,14 +210,14 @@ fn mount_named(
     DetachedMount::new("overlay", Some("overlay"), &parameters, 0)
 }
 
-/// Combines as many folders as fit into one option in a read-only overlay, in order. Returns no overlay if
-/// all of them fit.
+/// Groups consecutive layers into read-only overlays that each fit in one `lowerdir` option. Returns an empty
+/// list if no grouping is needed.
 fn grouped(lower: &mut Vec<OwnedFd>) -> Result<Vec<OwnedFd>, MountError> {
     let mut groups = Vec::new();
     while list(lower).len() > MAX_VALUE_LEN || (!groups.is_empty() && !lower.is_empty()) {
         let mut rest = lower.split_off(fitting(lower));
         std::mem::swap(lower, &mut rest);
-        // An overlay without an upper folder needs at least two lower ones.
+        // An overlay without an upper directory needs at least two lower layers.
         match <[OwnedFd; 1]>::try_from(rest) {
             Ok([only]) => groups.push(only),
             Err(several) => groups.push(mount_named(&list(&several), None, &flags(false, false))?.fd),

@@ -1,4 +1,4 @@
-//! The mount that contains a path, and whether other mounts propagate from it and to it.
+//! Lookup of the mount that contains a path, and of its propagation type.
 
 use std::{
     io,
@@ -14,18 +14,22 @@ use crate::pseudo_file;
 pub struct MountPoint {
     /// The mount point.
     pub path: PathBuf,
-    /// Whether mounts below it propagate to others.
+    /// Whether mount events propagate to and from peer mounts.
     pub is_shared: bool,
-    /// Whether mounts below its master propagate to it.
+    /// Whether the mount receives mount events from a master.
     pub is_slave: bool,
 }
 
 impl MountPoint {
-    /// Finds the mount of a path. Links are followed.
+    /// Finds the mount that contains `path`, following symlinks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` is inaccessible, or `/proc/self/mountinfo` is unreadable or does not list the mount.
     pub fn for_path(path: &Path) -> io::Result<MountPoint> {
         let found = statx(CWD, path, AtFlags::NO_AUTOMOUNT, StatxFlags::MNT_ID)?;
         let table = pseudo_file::read_to_string("/proc/self/mountinfo")?;
-        let missing = || io::Error::new(io::ErrorKind::NotFound, "its mount is not in /proc/self/mountinfo");
+        let missing = || io::Error::new(io::ErrorKind::NotFound, "mount not found in /proc/self/mountinfo");
         find(&table, found.stx_mnt_id).ok_or_else(missing)
     }
 }

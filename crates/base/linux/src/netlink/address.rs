@@ -1,4 +1,4 @@
-//! Addresses of links.
+//! IP addresses on network interfaces.
 
 use super::{CREATE, Error, Message, REPLACE, Socket, attributes, family, ip_bytes, read_ip, read_u32};
 use std::net::IpAddr;
@@ -16,14 +16,14 @@ const IFA_F_PERMANENT: u32 = 0x80;
 const IFA_F_NOPREFIXROUTE: u32 = 0x200;
 const SCOPE_UNIVERSE: u8 = 0;
 
-/// An address on a link.
+/// An IP address assigned to an interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Address {
-    /// Index of the link.
+    /// The interface index.
     pub link: u32,
-    /// Address.
+    /// The IPv4 or IPv6 address.
     pub ip: IpAddr,
-    /// Length of the prefix.
+    /// The prefix length in bits.
     pub prefix: u8,
 }
 
@@ -45,7 +45,7 @@ impl Address {
         m
     }
 
-    /// Encodes the removal.
+    /// Encodes a request to delete the address.
     pub fn delete(&self) -> Message {
         let mut m = Message::new(
             RTM_DELADDR,
@@ -60,8 +60,8 @@ impl Address {
         let mut header = [0; 8];
         header[0] = family(self.ip);
         header[1] = self.prefix;
-        // Duplicate address detection would make an IPv6 address unusable for a second. Ours are unique
-        // anyway, because they are allocated.
+        // Duplicate address detection would make an IPv6 address unusable for a second, and IPAM already
+        // guarantees uniqueness.
         header[2] = if self.ip.is_ipv6() { IFA_F_NODAD } else { 0 };
         header[4..].copy_from_slice(&self.link.to_ne_bytes());
         let bytes = ip_bytes(self.ip);
@@ -69,8 +69,7 @@ impl Address {
     }
 }
 
-/// An address that must be restored after a link moves to another namespace, because the kernel removes all
-/// addresses then.
+/// An address to restore after moving an interface to another namespace, which flushes its addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedAddress {
     family: u8,
@@ -79,7 +78,8 @@ pub struct SavedAddress {
 }
 
 impl SavedAddress {
-    /// Only permanent addresses count, and only those that are valid beyond their link (RFC 3549, 2.3.3.2).
+    /// Parses an `RTM_NEWADDR` payload. Returns `None` unless it is a permanent, global-scope address of
+    /// `link` (RFC 3549, section 2.3.3.2).
     fn parse(payload: &[u8], link: u32) -> Option<SavedAddress> {
         let header = payload.get(..8)?;
         let all = || attributes(&payload[8..]);
@@ -99,7 +99,7 @@ impl SavedAddress {
         Some(SavedAddress { family: header[0], prefix: header[1], attributes: kept })
     }
 
-    /// Encodes a request to add it to this link.
+    /// Encodes a request to add the address to `link`.
     pub fn add(&self, link: u32) -> Message {
         let mut m = Message::new(RTM_NEWADDR, CREATE | REPLACE, format!("add an address to link {link}"));
         let mut header = [0; 8];
@@ -115,7 +115,11 @@ impl SavedAddress {
 }
 
 impl Socket {
-    /// The permanent addresses of a link with global scope.
+    /// Returns the permanent, global-scope addresses of `link`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the netlink dump is rejected, times out or is malformed.
     pub fn save_addresses(&mut self, link: u32) -> Result<Vec<SavedAddress>, Error> {
         let mut message = Message::new(RTM_GETADDR, 0, "list addresses");
         message.put(&[0; 8]);
@@ -128,7 +132,11 @@ impl Socket {
         Ok(kept)
     }
 
-    /// All addresses of the namespace.
+    /// Lists all addresses in the namespace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the netlink dump is rejected, times out or is malformed.
     pub fn addresses(&mut self) -> Result<Vec<Address>, Error> {
         let mut message = Message::new(RTM_GETADDR, 0, "list addresses");
         message.put(&[0; 8]);

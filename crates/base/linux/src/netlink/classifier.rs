@@ -1,5 +1,5 @@
-//! Classifiers of traffic control: small BPF programs that sort packets by their `tc_index`. A packet keeps this number through
-//! bridges, routing, NAT and tunnels, and no firewall uses it.
+//! Traffic control classifiers: small BPF programs that classify packets by `tc_index`. This field survives
+//! bridging, routing, NAT and tunneling, and firewalls do not use it.
 
 use super::qdisc::{Handle, header};
 use super::{CREATE, Message};
@@ -12,25 +12,25 @@ use std::os::fd::{AsRawFd, OwnedFd};
 const RTM_NEWTFILTER: u16 = 44;
 const RTM_DELTFILTER: u16 = 45;
 const PROG_TYPE_SCHED_CLS: u32 = 3;
-/// Where `struct __sk_buff` has it.
+/// Offset of `tc_index` in `struct __sk_buff`.
 const TC_INDEX: i16 = 44;
 const ETH_P_ALL: u16 = 3;
 
-/// What a classifier does.
+/// The action of a classifier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
-    /// Gives every packet this index. Later classifiers get their turn.
+    /// Sets every packet's `tc_index` to this value and continues with the next classifier.
     Tag(u16),
-    /// Gives packets with one index another, and sends them through an ifb link, from which they come back.
+    /// Retags matching packets and redirects them through an IFB device, which reinjects them.
     Divert {
-        /// The index that they have.
+        /// The `tc_index` to match.
         from: u16,
-        /// The one that they get.
+        /// The `tc_index` to set.
         to: u16,
-        /// The ifb link.
+        /// Interface index of the IFB device.
         through: u32,
     },
-    /// Puts a packet into the class that is so far above this one as its index says.
+    /// Assigns each packet to the class whose ID is this handle plus the packet's `tc_index`.
     Choose(Handle),
 }
 
@@ -41,20 +41,20 @@ pub struct Classifier {
     program: OwnedFd,
 }
 
-/// The place of a classifier.
+/// The position at which a classifier is attached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AttachPoint {
-    /// The link.
+    /// The interface index.
     pub link: u32,
-    /// Its discipline, or a side of its clsact.
+    /// The parent qdisc, or the ingress or egress hook of `clsact`.
     pub parent: Handle,
-    /// Lower numbers come first.
+    /// The filter priority. Lower values run first.
     pub priority: u16,
 }
 
 impl AttachPoint {
     fn message(self, kind: u16, flags: u16, handle: u32, operation: &str) -> Message {
-        let mut m = Message::new(kind, flags, format!("{operation} a classifier of link {}", self.link));
+        let mut m = Message::new(kind, flags, format!("{operation} a classifier on link {}", self.link));
         m.put(&header(
             self.link,
             Handle(handle),
@@ -64,17 +64,21 @@ impl AttachPoint {
         m
     }
 
-    /// Encodes the removal of the classifier.
+    /// Encodes a request to delete the classifier attached here.
     pub fn delete(self) -> Message {
         self.message(RTM_DELTFILTER, 0, 0, "delete")
     }
 }
 
 impl Classifier {
-    /// Loads the program of a rule.
+    /// Compiles `rule` to BPF and loads it into the kernel.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the caller may not load BPF programs or the kernel lacks BPF classifiers.
     pub fn load(rule: Rule) -> io::Result<Self> {
         let number = |register, value| instruction(MOV_IMMEDIATE, register, 0, 0, value);
-        // r1 is the packet. A result of 0 means "not mine", and -1 "mine, without a class".
+        // r1 points to the packet. Returning 0 means no match, and -1 means a match without a class ID.
         let (read, exit) = (instruction(LOAD_WORD, 0, 1, TC_INDEX, 0), instruction(EXIT, 0, 0, 0, 0));
         let tag = |index: u16| [number(0, index.into()), instruction(STORE_WORD, 1, 0, TC_INDEX, 0)];
         let program = match rule {
@@ -90,7 +94,8 @@ impl Classifier {
         Ok(Self { rule, program: bpf::load(PROG_TYPE_SCHED_CLS, &program)? })
     }
 
-    /// Encodes a request to put it there, in place of an earlier one. The classifier must live until the request is sent.
+    /// Encodes a request to attach the classifier at `place`, replacing any existing one. `self` must stay
+    /// alive until the request is sent.
     pub fn add(&self, place: AttachPoint) -> Message {
         let mut m = place.message(RTM_NEWTFILTER, CREATE, 1, "add");
         m.attr_str(1, "bpf").nest(2, |m| {

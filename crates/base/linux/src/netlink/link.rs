@@ -1,4 +1,5 @@
-//! Links: bridge, veth, VXLAN, macvlan, ipvlan, and the parts that they have in common.
+//! Network interfaces (links): creating, changing and listing bridge, veth, VXLAN, VLAN, macvlan, ipvlan and
+//! IFB devices.
 
 use super::{Batch, CREATE, EXCL, Error, Message, Socket, attributes, ip_bytes, read_ip, read_str, read_u32};
 use rustix::fd::{AsRawFd, BorrowedFd};
@@ -35,8 +36,8 @@ const IFF_UP: u32 = 1;
 pub struct Mac(pub [u8; 6]);
 
 impl Mac {
-    /// The address that Docker derives from an IPv4 address: `02:42:` and its four bytes. For an IPv6
-    /// address, the last four bytes combine both halves of the interface identifier.
+    /// Derives a MAC address from `ip` as Docker does: `02:42` followed by the IPv4 address. For IPv6, the
+    /// last four bytes are the XOR of the two halves of the interface identifier.
     pub fn of_ip(ip: IpAddr) -> Self {
         let bits = match ip {
             IpAddr::V4(ip) => ip.to_bits(),
@@ -76,20 +77,20 @@ impl fmt::Display for Mac {
 pub enum OuterFragments {
     /// The outer packet may be fragmented.
     Allowed,
-    /// The inner packet decides.
+    /// The Don't Fragment bit is copied from the inner packet.
     Inherit,
 }
 
 /// The other end of a veth pair.
 #[derive(Clone, Copy, Debug)]
 pub struct Peer<'a> {
-    /// Name inside its namespace.
+    /// The peer's interface name.
     pub name: &'a str,
-    /// Namespace in which it is created; `None`: the same as for the first end.
+    /// The namespace to create the peer in, or `None` for that of the first end.
     pub netns: Option<BorrowedFd<'a>>,
-    /// MAC address.
+    /// The MAC address, or `None` for a random one.
     pub mac: Option<Mac>,
-    /// MTU.
+    /// The MTU in bytes, or `None` for the kernel's default.
     pub mtu: Option<u32>,
 }
 
@@ -98,41 +99,41 @@ pub struct Peer<'a> {
 pub enum Kind<'a> {
     /// A bridge without spanning tree.
     Bridge,
-    /// A pair. The kernel refuses the up flag for the peer in the same request (ENOTCONN), but not for the
-    /// first end.
+    /// A veth pair. Only the first end can be created up; doing so for the peer fails with `ENOTCONN`.
     Veth(Peer<'a>),
-    /// A VXLAN device without learning.
+    /// A VXLAN device with MAC learning disabled.
     Vxlan {
-        /// Network identifier.
+        /// The VXLAN network identifier.
         vni: u32,
-        /// UDP port.
+        /// The UDP destination port.
         port: u16,
-        /// Our tunnel endpoint address.
+        /// The local tunnel endpoint (VTEP) address.
         local: IpAddr,
-        /// Answer ARP for known neighbours instead of flooding.
+        /// Whether to reply to ARP requests for known neighbors instead of flooding them.
         proxy: bool,
         /// Fragmentation of the outer packet.
         fragments: OuterFragments,
     },
-    /// A link that sends packets through its queueing discipline, and gives them back.
+    /// An intermediate functional block (IFB) device, which passes packets through its qdisc and reinjects
+    /// them.
     Ifb,
-    /// A VLAN of 802.1Q on a parent link.
+    /// An 802.1Q VLAN on a parent link.
     Vlan {
-        /// Index of the parent.
+        /// The parent's interface index.
         parent: u32,
-        /// The tag.
+        /// The VLAN ID.
         id: u16,
     },
     /// A macvlan on a parent link.
     Macvlan {
-        /// Index of the parent.
+        /// The parent's interface index.
         parent: u32,
         /// `MACVLAN_MODE_*`: 1 private, 2 vepa, 4 bridge, 8 passthru.
         mode: u32,
     },
     /// An ipvlan on a parent link, whose MAC address it shares.
     Ipvlan {
-        /// Index of the parent.
+        /// The parent's interface index.
         parent: u32,
         /// `IPVLAN_MODE_*`: 0 L2, 1 L3, 2 L3S.
         mode: u16,
@@ -141,32 +142,32 @@ pub enum Kind<'a> {
     },
 }
 
-/// A new link.
+/// Parameters for creating a link.
 #[derive(Clone, Copy, Debug)]
 pub struct NewLink<'a> {
-    /// Name, at most 15 bytes.
+    /// The interface name, at most 15 bytes.
     pub name: &'a str,
-    /// Kind.
+    /// The device type and its parameters.
     pub kind: Kind<'a>,
-    /// MTU.
+    /// The MTU in bytes, or `None` for the kernel's default.
     pub mtu: Option<u32>,
-    /// MAC address.
+    /// The MAC address, or `None` to let the kernel choose.
     pub mac: Option<Mac>,
-    /// Index of the bridge that it joins.
+    /// Interface index of the bridge to attach the link to.
     pub master: Option<u32>,
-    /// Whether it starts up.
+    /// Whether to bring the link up on creation.
     pub up: bool,
-    /// Namespace in which it is created; `None`: that of the socket.
+    /// The namespace to create the link in, or `None` for the socket's namespace.
     pub netns: Option<BorrowedFd<'a>>,
 }
 
 impl<'a> NewLink<'a> {
-    /// A link with the kernel's defaults.
+    /// Returns parameters for a link with the kernel's defaults.
     pub fn new(name: &'a str, kind: Kind<'a>) -> Self {
         Self { name, kind, mtu: None, mac: None, master: None, up: false, netns: None }
     }
 
-    /// Encodes the request.
+    /// Encodes a request to create the link.
     pub fn message(&self) -> Message {
         let mut m = Message::new(RTM_NEWLINK, CREATE | EXCL, format!("create link {}", self.name));
         m.put(&link_header(0, if self.up { IFF_UP } else { 0 }, IFF_UP, 0));
@@ -218,7 +219,8 @@ impl Kind<'_> {
             }
             Self::Vxlan { vni, port, local, proxy, fragments } => {
                 m.attr_str(IFLA_INFO_KIND, "vxlan");
-                // Numbers from linux/if_link.h: ID 1, LOCAL 4, LEARNING 7, PROXY 11, PORT 15, LOCAL6 17, DF 29.
+                // Numbers from linux/if_link.h: ID 1, LOCAL 4, LEARNING 7, PROXY 11, PORT 15, LOCAL6 17,
+                // DF 29.
                 m.nest(IFLA_INFO_DATA, |m| {
                     m.attr_u32(1, vni)
                         .attr(if local.is_ipv4() { 4 } else { 17 }, &ip_bytes(local))
@@ -253,54 +255,53 @@ impl Kind<'_> {
     }
 }
 
-/// A link that exists.
+/// A network interface as reported by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Link {
-    /// Index in its namespace.
+    /// The interface index, unique within the namespace.
     pub index: u32,
-    /// Name.
+    /// The interface name, such as `eth0`.
     pub name: String,
-    /// MTU.
+    /// The MTU in bytes.
     pub mtu: u32,
-    /// MAC address.
+    /// The MAC address, or all zeros if the link has none.
     pub mac: Mac,
-    /// Index of its bridge, or 0.
+    /// Interface index of the bridge that the link is attached to, or 0.
     pub master: u32,
-    /// Index of the link below it, or of the other end of a veth pair, in that link's namespace; 0 if there is none.
+    /// Interface index of the parent link or veth peer, in that link's namespace; 0 if there is none.
     pub parent: u32,
-    /// Whether it is up.
+    /// Whether the link is administratively up.
     pub up: bool,
-    /// `bridge`, `veth`, `vxlan`, … or empty.
+    /// The device type, such as `bridge`, `veth` or `vxlan`. Empty if the kernel reports none.
     pub kind: String,
-    /// Its alias, a free text.
+    /// The free-form interface alias.
     pub alias: String,
     /// VNI, for VXLAN links.
     pub vni: Option<u32>,
-    /// Own tunnel endpoint address, for VXLAN links.
+    /// The local tunnel endpoint address, for VXLAN links.
     pub tunnel_local: Option<IpAddr>,
 }
 
-/// Changes of one link.
+/// Changes to apply to a link. `None` leaves a property unchanged.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Change<'a> {
-    /// Whether it is up.
+    /// Whether to bring the link up or down.
     pub up: Option<bool>,
-    /// MTU.
+    /// The new MTU in bytes.
     pub mtu: Option<u32>,
-    /// Index of its bridge; 0 means none.
+    /// Interface index of the bridge to attach to, or 0 to detach.
     pub master: Option<u32>,
     /// New name; the link must be down.
     pub name: Option<&'a str>,
-    /// MAC address.
+    /// The new MAC address.
     pub mac: Option<Mac>,
-    /// Its alias, which says who owns it. (The kernel ignores the alias in the request that creates the
-    /// link.)
+    /// The new alias, used to record the link's owner. The kernel ignores an alias given at creation.
     pub alias: Option<&'a str>,
-    /// Namespace to which it moves.
+    /// The namespace to move the link to.
     pub netns: Option<BorrowedFd<'a>>,
 }
 
-/// Encodes changes of the link `index`.
+/// Encodes a request to change link `index`.
 pub fn change(index: u32, change: Change<'_>) -> Message {
     let mut m = Message::new(RTM_NEWLINK, 0, format!("change link {index}"));
     let (flags, mask) = match change.up {
@@ -330,7 +331,7 @@ pub fn change(index: u32, change: Change<'_>) -> Message {
     m
 }
 
-/// Encodes the removal of a link by name.
+/// Encodes a request to delete a link by name.
 pub fn delete(name: &str) -> Message {
     let mut m = Message::new(RTM_DELLINK, 0, format!("delete link {name}"));
     m.put(&link_header(0, 0, 0, 0)).attr_str(IFLA_IFNAME, name);
@@ -340,7 +341,7 @@ pub fn delete(name: &str) -> Message {
 /// Settings of a bridge port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Port {
-    /// Whether it is kept from sending to other isolated ports.
+    /// Whether traffic to other isolated ports is blocked.
     pub isolated: bool,
     /// Whether frames may leave through the port on which they arrived.
     pub hairpin: bool,
@@ -356,10 +357,10 @@ pub fn configure_port(index: u32, port: Port) -> Message {
     m
 }
 
-/// Encodes the end of the bridge port `index`: no frame passes it any more, and the bridge forgets who was behind it.
-/// Unlike the removal of the link, this takes no time.
+/// Encodes a request to disable bridge port `index` and flush its learned FDB entries. Unlike deleting the
+/// link, this completes immediately.
 pub fn close_port(index: u32) -> Message {
-    let mut m = Message::new(RTM_SETLINK, 0, format!("close bridge port {index}"));
+    let mut m = Message::new(RTM_SETLINK, 0, format!("disable bridge port {index}"));
     m.put(&link_header(index, 0, 0, AF_BRIDGE)).nest(IFLA_PROTINFO, |m| {
         m.attr_u8(IFLA_BRPORT_STATE, BR_STATE_DISABLED).attr(IFLA_BRPORT_FLUSH, &[]);
     });
@@ -368,7 +369,7 @@ pub fn close_port(index: u32) -> Message {
 
 const AF_BRIDGE: u8 = 7;
 
-/// `struct ifinfomsg`.
+/// Encodes a `struct ifinfomsg`.
 fn link_header(index: u32, flags: u32, mask: u32, family: u8) -> [u8; 16] {
     let mut header = [0; 16];
     header[0] = family;
@@ -416,7 +417,11 @@ fn parse_info(value: &[u8], link: &mut Link) {
 }
 
 impl Socket {
-    /// All links of the namespace.
+    /// Lists all links in the namespace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the netlink dump is rejected, times out or is malformed.
     pub fn links(&mut self) -> Result<Vec<Link>, Error> {
         let mut message = Message::new(RTM_GETLINK, 0, "list links");
         message.put(&link_header(0, 0, 0, 0));
@@ -429,7 +434,11 @@ impl Socket {
         Ok(links)
     }
 
-    /// The link with this name, if there is one.
+    /// Looks up a link by name, returning `None` if it does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kernel rejects the name, or on a socket error.
     pub fn link(&mut self, name: &str) -> Result<Option<Link>, Error> {
         let mut message = Message::new(RTM_GETLINK, 0, format!("look up link {name}"));
         message.put(&link_header(0, 0, 0, 0)).attr_str(IFLA_IFNAME, name);
@@ -441,7 +450,11 @@ impl Socket {
         }
     }
 
-    /// Deletes links in one request. It is not an error if some no longer exist.
+    /// Deletes links in one batch, ignoring those that do not exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kernel rejects a deletion, or on a socket error.
     pub fn delete_links(&mut self, names: &[String]) -> Result<(), Error> {
         let batch: Batch = names.iter().map(|name| delete(name)).collect();
         match self.batch(batch)?.into_iter().find(|error| !error.is_missing()) {

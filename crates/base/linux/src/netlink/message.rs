@@ -1,10 +1,10 @@
-//! Netlink messages: encoding requests, and reading the attributes of answers.
+//! Encoding of netlink requests and parsing of response attributes.
 
 use super::REQUEST;
 
 const NLA_F_NESTED: u16 = 0x8000;
 
-/// A request that is being written.
+/// A builder for a netlink request.
 #[derive(Debug, Clone)]
 pub struct Message {
     pub(super) operation: String,
@@ -12,7 +12,7 @@ pub struct Message {
 }
 
 impl Message {
-    /// Starts a message. `act` describes the action in errors.
+    /// Starts a message of type `kind`. `operation` describes the request in error messages.
     pub fn new(kind: u16, flags: u16, operation: impl Into<String>) -> Self {
         let mut bytes = Vec::with_capacity(256);
         bytes.extend_from_slice(&[0; 4]);
@@ -22,7 +22,7 @@ impl Message {
         Self { operation: operation.into(), bytes }
     }
 
-    /// The action that the message requests.
+    /// Returns the description of the request that is used in error messages.
     pub fn operation(&self) -> &str {
         &self.operation
     }
@@ -69,14 +69,14 @@ impl Message {
         self.attr(kind, &value.to_be_bytes())
     }
 
-    /// Appends a zero-terminated text.
+    /// Appends a NUL-terminated string attribute.
     pub fn attr_str(&mut self, kind: u16, value: &str) -> &mut Self {
         let mut bytes = value.as_bytes().to_vec();
         bytes.push(0);
         self.attr(kind, &bytes)
     }
 
-    /// Appends an attribute that holds attributes.
+    /// Appends a nested attribute whose contents are written by `fill`.
     pub fn nest(&mut self, kind: u16, fill: impl FnOnce(&mut Self)) -> &mut Self {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&[0; 2]);
@@ -87,7 +87,7 @@ impl Message {
         self
     }
 
-    /// The present size in bytes.
+    /// Returns the current size in bytes.
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
@@ -98,7 +98,7 @@ impl Message {
         }
     }
 
-    /// Writes length, sequence number and additional flags.
+    /// Finalizes the header with the length, sequence number and additional flags.
     pub(super) fn seal(&mut self, seq: u32, flags: u16) {
         let len = u32::try_from(self.bytes.len()).unwrap_or(u32::MAX);
         self.bytes[..4].copy_from_slice(&len.to_ne_bytes());
@@ -130,7 +130,7 @@ pub fn read_u32(bytes: &[u8]) -> u32 {
     bytes.get(..4).map_or(0, |b| u32::from_ne_bytes([b[0], b[1], b[2], b[3]]))
 }
 
-/// Reads a zero-terminated text.
+/// Reads a NUL-terminated string.
 pub fn read_str(bytes: &[u8]) -> String {
     let end = bytes.iter().position(|b| *b == 0).unwrap_or(bytes.len());
     String::from_utf8_lossy(&bytes[..end]).into_owned()
@@ -144,7 +144,7 @@ pub fn read_ip(bytes: &[u8]) -> Option<std::net::IpAddr> {
     <[u8; 16]>::try_from(bytes).ok().map(std::net::IpAddr::from)
 }
 
-/// The bytes of an address in an attribute.
+/// Returns the octets of `ip` in network byte order.
 pub fn ip_bytes(ip: std::net::IpAddr) -> Vec<u8> {
     match ip {
         std::net::IpAddr::V4(four) => four.octets().to_vec(),
@@ -152,7 +152,7 @@ pub fn ip_bytes(ip: std::net::IpAddr) -> Vec<u8> {
     }
 }
 
-/// `AF_INET` or `AF_INET6`.
+/// Returns `AF_INET` or `AF_INET6`.
 pub(crate) fn family(ip: std::net::IpAddr) -> u8 {
     if ip.is_ipv4() { 2 } else { 10 }
 }

@@ -1,5 +1,5 @@
-//! Neighbour entries (IP address → MAC) and forwarding entries of bridges and VXLAN devices (MAC → port or
-//! tunnel endpoint).
+//! Neighbor entries (IP address → MAC) and forwarding database (FDB) entries of bridges and VXLAN devices
+//! (MAC → port or tunnel endpoint).
 
 use super::link::Mac;
 use super::{CREATE, Error, Message, REPLACE, Socket, attributes, family, ip_bytes, read_ip, read_u32};
@@ -17,24 +17,25 @@ const NTF_SELF: u8 = 2;
 const NTF_MASTER: u8 = 4;
 const AF_BRIDGE: u8 = 7;
 
-/// A permanent neighbour entry.
+/// An ARP or NDP neighbor entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Neighbour {
-    /// Index of the link.
+    /// The interface index.
     pub link: u32,
-    /// Address.
+    /// The neighbor's IP address.
     pub ip: IpAddr,
-    /// MAC address.
+    /// The MAC address that `ip` resolves to.
     pub mac: Mac,
 }
 
 impl Neighbour {
-    /// Encodes "add or replace".
+    /// Encodes a request to add or replace a permanent entry.
     pub fn add(&self) -> Message {
         self.in_state(NUD_PERMANENT)
     }
 
-    /// Encodes "add or replace", but not for ever: the kernel uses the entry at once, and checks it later.
+    /// Encodes a request to add or replace an entry in the `NUD_STALE` state, which the kernel uses
+    /// immediately and revalidates later.
     pub fn add_stale(&self) -> Message {
         self.in_state(NUD_STALE)
     }
@@ -43,7 +44,7 @@ impl Neighbour {
         let mut m = Message::new(
             RTM_NEWNEIGH,
             CREATE | REPLACE,
-            format!("add neighbour {} on link {}", self.ip, self.link),
+            format!("add neighbor {} on link {}", self.ip, self.link),
         );
         let mut head = header(family(self.ip), self.link, 0);
         head[8..10].copy_from_slice(&state.to_ne_bytes());
@@ -51,10 +52,10 @@ impl Neighbour {
         m
     }
 
-    /// Encodes the removal.
+    /// Encodes a request to delete the entry.
     pub fn delete(&self) -> Message {
         let mut m =
-            Message::new(RTM_DELNEIGH, 0, format!("delete neighbour {} on link {}", self.ip, self.link));
+            Message::new(RTM_DELNEIGH, 0, format!("delete neighbor {} on link {}", self.ip, self.link));
         m.put(&header(family(self.ip), self.link, 0)).attr(NDA_DST, &ip_bytes(self.ip));
         m
     }
@@ -65,29 +66,29 @@ impl Neighbour {
 pub struct FdbEntry {
     /// Index of the VXLAN device or bridge port.
     pub link: u32,
-    /// MAC address.
+    /// The destination MAC address.
     pub mac: Mac,
-    /// Tunnel endpoint, for an entry in the VXLAN device's own table. `None` means an entry of the bridge
-    /// ("this MAC is behind this port").
+    /// The remote tunnel endpoint for an entry in the VXLAN device's FDB, or `None` for an entry in the
+    /// bridge's FDB.
     pub tunnel: Option<IpAddr>,
 }
 
 impl FdbEntry {
-    /// Encodes "add or replace".
+    /// Encodes a request to add or replace the entry.
     pub fn add(&self) -> Message {
         let mut m = Message::new(
             RTM_NEWNEIGH,
             CREATE | REPLACE,
-            format!("add forwarding of {} on link {}", self.mac, self.link),
+            format!("add FDB entry {} on link {}", self.mac, self.link),
         );
         self.fill(&mut m);
         m
     }
 
-    /// Encodes the removal.
+    /// Encodes a request to delete the entry.
     pub fn delete(&self) -> Message {
         let mut m =
-            Message::new(RTM_DELNEIGH, 0, format!("delete forwarding of {} on link {}", self.mac, self.link));
+            Message::new(RTM_DELNEIGH, 0, format!("delete FDB entry {} on link {}", self.mac, self.link));
         self.fill(&mut m);
         m
     }
@@ -95,8 +96,8 @@ impl FdbEntry {
     fn fill(&self, m: &mut Message) {
         let mut head =
             header(AF_BRIDGE, self.link, if self.tunnel.is_some() { NTF_SELF } else { NTF_MASTER });
-        // A bridge entry must have the state "no ARP" (static). "Permanent" would mean the bridge's own
-        // address.
+        // Static bridge entries use `NUD_NOARP`; `NUD_PERMANENT` would mark the address as local to the
+        // bridge.
         let state = if self.tunnel.is_some() { NUD_PERMANENT } else { NUD_NOARP };
         head[8..10].copy_from_slice(&state.to_ne_bytes());
         m.put(&head).attr(NDA_LLADDR, &self.mac.0);
@@ -106,7 +107,7 @@ impl FdbEntry {
     }
 }
 
-/// `struct ndmsg`.
+/// Encodes a `struct ndmsg`.
 fn header(family: u8, link: u32, flags: u8) -> [u8; 12] {
     let mut header = [0; 12];
     header[0] = family;
@@ -117,9 +118,13 @@ fn header(family: u8, link: u32, flags: u8) -> [u8; 12] {
 }
 
 impl Socket {
-    /// The permanent neighbour entries of a link.
+    /// Lists the permanent neighbor entries of `link`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the netlink dump is rejected, times out or is malformed.
     pub fn neighbours(&mut self, link: u32) -> Result<Vec<Neighbour>, Error> {
-        let mut message = Message::new(RTM_GETNEIGH, 0, "list neighbours");
+        let mut message = Message::new(RTM_GETNEIGH, 0, "list neighbors");
         message.put(&[0; 12]);
         let mut all = Vec::new();
         self.dump(message, |_, payload| {
@@ -133,7 +138,11 @@ impl Socket {
         Ok(all)
     }
 
-    /// The static forwarding entries of a VXLAN device, both its own and the bridge's.
+    /// Lists the static entries for a VXLAN device, from both its own FDB and the bridge's.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the netlink dump is rejected, times out or is malformed.
     pub fn fdb_entries(&mut self, link: u32) -> Result<Vec<FdbEntry>, Error> {
         let mut message = Message::new(RTM_GETNEIGH, 0, "list forwarding entries");
         message.put(&header(AF_BRIDGE, 0, 0));
@@ -146,7 +155,7 @@ impl Socket {
             }
             let (ip, mac) = destination_and_mac(&payload[12..]);
             let own = head[10] & NTF_SELF != 0;
-            // The port's own MAC is a permanent bridge entry that the kernel added itself.
+            // Skip the permanent bridge entry that the kernel adds for the port's own MAC address.
             if let Some(mac) = mac
                 && (own && ip.is_some() || !own && state & NUD_NOARP != 0)
             {

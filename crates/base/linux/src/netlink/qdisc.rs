@@ -1,4 +1,4 @@
-//! Queueing disciplines: what a link does to the packets that leave through it (linux/pkt_sched.h, tc(8)).
+//! Queueing disciplines (qdiscs) for shaping egress traffic (linux/pkt_sched.h, tc(8)).
 
 use super::{CREATE, EXCL, Message};
 use std::time::Duration;
@@ -9,65 +9,66 @@ const RTM_NEWTCLASS: u16 = 40;
 const RTM_DELTCLASS: u16 = 41;
 const TCA_KIND: u16 = 1;
 const TCA_OPTIONS: u16 = 2;
-/// The kernel counts times in ticks of so many nanoseconds.
+/// Length of a packet scheduler tick in nanoseconds.
 const TICK: u128 = 64;
 
-/// The name of a discipline (`major:0`) or of one of its classes (`major:minor`).
+/// The ID of a qdisc (`major:0`) or of one of its classes (`major:minor`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Handle(pub(super) u32);
 
 impl Handle {
-    /// The parent of a link's first discipline.
+    /// The parent handle of a link's root qdisc.
     pub const ROOT: Self = Self(u32::MAX);
-    /// The parent of classifiers for arriving packets, once the link has [`Qdisc::Clsact`].
+    /// The parent handle for ingress classifiers. Requires [`Qdisc::Clsact`].
     pub const INGRESS: Self = Self(0xffff_fff2);
-    /// The same for packets that leave.
+    /// The parent handle for egress classifiers. Requires [`Qdisc::Clsact`].
     pub const EGRESS: Self = Self(0xffff_fff3);
-    /// The parent of clsact.
+    /// The parent handle of the `clsact` qdisc.
     pub const CLSACT: Self = Self(0xffff_fff1);
-    /// The kernel chooses one.
+    /// An unspecified handle, which lets the kernel assign one.
     pub const ANY: Self = Self(0);
 
-    /// `major:minor`.
+    /// Creates the handle `major:minor`.
     pub const fn new(major: u16, minor: u16) -> Self {
         Self((major as u32) << 16 | minor as u32)
     }
 }
 
-/// A discipline. Rates are bits in a second.
+/// A queueing discipline and its parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Qdisc {
-    /// Delays all packets. They keep their order.
+    /// A network emulator that delays packets without reordering them.
     Netem {
-        /// The delay.
+        /// The base delay added to each packet.
         delay: Duration,
-        /// Each packet's delay differs by up to this, in both directions.
+        /// Maximum random deviation from `delay`, in either direction.
         jitter: Duration,
-        /// So many packets may wait.
+        /// Maximum queue length in packets.
         limit: u32,
     },
-    /// A token bucket.
+    /// A token bucket filter.
     Tbf {
-        /// The rate.
+        /// The sustained rate in bits per second.
         rate: u64,
-        /// So many bytes pass at once after a rest.
+        /// The bucket size in bytes.
         burst: u32,
-        /// So many bytes may wait.
+        /// Maximum queue length in bytes.
         limit: u32,
     },
-    /// Classes that share a rate.
+    /// A hierarchical token bucket, which shares bandwidth among classes.
     Htb {
-        /// The minor number of the class for packets without one.
+        /// Minor number of the class for unclassified packets.
         default: u16,
     },
-    /// A plain queue of so many bytes.
+    /// A FIFO queue with the given limit in bytes.
     Fifo(u32),
-    /// No queue, only a place for classifiers.
+    /// A qdisc that only provides ingress and egress hooks for classifiers.
     Clsact,
 }
 
 impl Qdisc {
-    /// Encodes a request to add it. The kernel answers EEXIST if somebody has put one there, and ENOENT if it lacks this kind.
+    /// Encodes a request to add the qdisc. The request fails with `EEXIST` if one is already configured, or
+    /// with `ENOENT` if the kernel lacks this type.
     pub fn add(self, link: u32, parent: Handle, handle: Handle) -> Message {
         let kind = match self {
             Self::Netem { .. } => "netem",
@@ -94,9 +95,10 @@ impl Qdisc {
         let nanos = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX).to_ne_bytes();
         match self {
             Self::Netem { delay, jitter, limit } => {
-                // `struct tc_netem_qopt` stands before TCA_NETEM_LATENCY64 and TCA_NETEM_JITTER64.
+                // `struct tc_netem_qopt`, followed by TCA_NETEM_LATENCY64 and TCA_NETEM_JITTER64.
                 m.put(&words(&[0, limit, 0, 0, 0, 0])).attr(10, &nanos(delay)).attr(11, &nanos(jitter));
-                // With a rate, a packet never overtakes another (tc-netem(8)). No link reaches this one.
+                // Setting a rate prevents reordering (tc-netem(8)). This rate is too high to limit any real
+                // link.
                 m.attr(6, &words(&[u32::MAX, 0, 0, 0])).attr(8, &(1_u64 << 40).to_ne_bytes());
             }
             Self::Tbf { rate, burst, limit } => {
@@ -111,25 +113,25 @@ impl Qdisc {
     }
 }
 
-/// A class of HTB. Rates are bits in a second.
+/// A class of an HTB qdisc.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HtbClass {
-    /// It always gets this.
+    /// The guaranteed rate in bits per second.
     pub rate: u64,
-    /// It borrows up to this from its parent.
+    /// The maximum rate in bits per second, including bandwidth borrowed from the parent.
     pub ceiling: u64,
-    /// From 0 to 7. Classes with lower numbers borrow first.
+    /// The priority, from 0 to 7. Classes with lower values borrow first.
     pub priority: u32,
 }
 
 impl HtbClass {
-    /// Encodes a request to add or change it.
+    /// Encodes a request to add or update the class.
     pub fn add(self, link: u32, parent: Handle, handle: Handle) -> Message {
-        /// After a rest, the bytes of this time pass at once. So a late timer costs no rate.
+        /// Burst allowance in ticks, so that a late timer does not reduce throughput.
         const BURST: u32 = (Duration::from_millis(10).as_nanos() / TICK) as u32;
-        /// Classes of one priority take turns after so many bytes, which is the largest packet.
+        /// Bytes per round-robin turn among classes of equal priority. Equals the maximum packet size.
         const QUANTUM: u32 = 64 << 10;
-        let mut m = Message::new(RTM_NEWTCLASS, CREATE, format!("add a class of htb to link {link}"));
+        let mut m = Message::new(RTM_NEWTCLASS, CREATE, format!("add an HTB class to link {link}"));
         m.put(&header(link, handle, parent, 0)).attr_str(TCA_KIND, "htb").nest(TCA_OPTIONS, |m| {
             // `struct tc_htb_opt`, TCA_HTB_RATE64 and TCA_HTB_CEIL64.
             m.attr(
@@ -147,26 +149,27 @@ impl HtbClass {
     }
 }
 
-/// Encodes the removal of a discipline. The kernel refuses if the one below `parent` has another handle.
+/// Encodes a request to delete a qdisc. The kernel rejects it if the qdisc under `parent` has a different
+/// handle.
 pub fn delete(link: u32, parent: Handle, handle: Handle) -> Message {
-    let mut m = Message::new(RTM_DELQDISC, 0, format!("delete a queueing discipline of link {link}"));
+    let mut m = Message::new(RTM_DELQDISC, 0, format!("delete a queueing discipline from link {link}"));
     m.put(&header(link, handle, parent, 0));
     m
 }
 
-/// Encodes the removal of a class.
+/// Encodes a request to delete a class.
 pub fn delete_class(link: u32, handle: Handle) -> Message {
-    let mut m = Message::new(RTM_DELTCLASS, 0, format!("delete a class of link {link}"));
+    let mut m = Message::new(RTM_DELTCLASS, 0, format!("delete a traffic class from link {link}"));
     m.put(&header(link, handle, Handle::ANY, 0));
     m
 }
 
-/// `struct tcmsg`.
+/// Encodes a `struct tcmsg`.
 pub(super) fn header(link: u32, handle: Handle, parent: Handle, info: u32) -> Vec<u8> {
     words(&[0, link, handle.0, parent.0, info])
 }
 
-/// `struct tc_ratespec` for Ethernet, which needs no table.
+/// Encodes a `struct tc_ratespec` with the Ethernet link layer, which needs no rate table.
 fn rate_spec(bits: u64) -> Vec<u8> {
     [&[0, 1, 0, 0, 0, 0, 0, 0][..], &u32::try_from(bits / 8).unwrap_or(u32::MAX).to_ne_bytes()].concat()
 }

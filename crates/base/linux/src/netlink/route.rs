@@ -26,36 +26,36 @@ const SCOPE_HOST: u8 = 254;
 /// The metric that the kernel uses for an IPv6 route without one (`IP6_RT_PRIO_USER`).
 const DEFAULT_METRIC_V6: u32 = 1024;
 
-/// The main table.
+/// ID of the main routing table.
 pub const MAIN: u32 = 254;
-/// The table of local addresses.
+/// ID of the routing table for local addresses.
 pub const LOCAL: u32 = 255;
 
-/// A route.
+/// An entry in a kernel routing table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Route {
     /// Destination; `0.0.0.0/0` is the default route.
     pub destination: IpAddr,
-    /// Length of the prefix.
+    /// The destination's prefix length in bits.
     pub prefix: u8,
-    /// Next hop.
+    /// The next hop, or `None` for a directly connected destination.
     pub gateway: Option<IpAddr>,
-    /// Index of the link (0: the gateway decides).
+    /// The output interface index, or 0 to derive it from the gateway.
     pub link: u32,
-    /// Table.
+    /// The routing table ID, such as [`MAIN`].
     pub table: u32,
-    /// Source address.
+    /// The preferred source address.
     pub source: Option<IpAddr>,
     /// Whether the destination is this host itself.
     pub local: bool,
-    /// Whether the gateway counts as reachable on the link, although it is in none of the link's networks.
+    /// Whether to treat the gateway as directly reachable even if it is outside the link's subnets.
     pub onlink: bool,
     /// Priority among routes to the same destination; 0 means the kernel's default.
     pub metric: u32,
 }
 
 impl Route {
-    /// A default route.
+    /// Creates a default route through `gateway`.
     pub fn default_via(gateway: IpAddr, link: u32) -> Self {
         let destination = if gateway.is_ipv4() {
             IpAddr::V4(Ipv4Addr::UNSPECIFIED)
@@ -75,7 +75,7 @@ impl Route {
         }
     }
 
-    /// A route to a destination that is directly on the link.
+    /// Creates a route to a directly connected destination.
     pub fn on_link(destination: IpAddr, prefix: u8, link: u32) -> Self {
         Self {
             destination,
@@ -97,7 +97,7 @@ impl Route {
         m
     }
 
-    /// Encodes the removal.
+    /// Encodes a request to delete the route.
     pub fn delete(&self) -> Message {
         let mut m = Message::new(RTM_DELROUTE, 0, format!("delete route {self}"));
         self.fill(&mut m);
@@ -147,25 +147,25 @@ impl std::fmt::Display for Route {
     }
 }
 
-/// The family of a routing rule.
+/// The address family of a routing rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Version {
-    /// `AF_INET`.
+    /// IPv4 (`AF_INET`).
     V4 = 2,
-    /// `AF_INET6`.
+    /// IPv6 (`AF_INET6`).
     V6 = 10,
 }
 
-/// A routing rule: packets of this family with this mark use this table.
+/// A policy routing rule that selects a routing table by firewall mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Rule {
-    /// IPv4 or IPv6.
+    /// The address family to match.
     pub family: Version,
-    /// Priority among the rules.
+    /// The rule's priority. Lower values are evaluated first.
     pub priority: u32,
-    /// Mark.
+    /// The firewall mark to match.
     pub mark: u32,
-    /// Table.
+    /// The routing table for matching packets.
     pub table: u32,
 }
 
@@ -181,7 +181,7 @@ impl Rule {
         m
     }
 
-    /// Encodes the removal.
+    /// Encodes a request to delete the rule.
     pub fn delete(&self) -> Message {
         let mut m =
             Message::new(RTM_DELRULE, 0, format!("delete rule mark {:#x} table {}", self.mark, self.table));
@@ -204,7 +204,11 @@ impl Rule {
 }
 
 impl Socket {
-    /// All IPv4 and IPv6 routes of all tables.
+    /// Lists the unicast and local IPv4 and IPv6 routes in all tables.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the netlink dump is rejected, times out or is malformed.
     pub fn routes(&mut self) -> Result<Vec<Route>, Error> {
         let mut message = Message::new(RTM_GETROUTE, 0, "list routes");
         message.put(&[0; 12]);
@@ -217,13 +221,17 @@ impl Socket {
         Ok(all)
     }
 
-    /// All IPv4 and IPv6 rules that match a mark.
+    /// Lists the IPv4 and IPv6 rules that match on a firewall mark.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the netlink dump is rejected, times out or is malformed.
     pub fn mark_rules(&mut self) -> Result<Vec<Rule>, Error> {
         let mut message = Message::new(RTM_GETRULE, 0, "list rules");
         message.put(&[0; 12]);
         let mut all = Vec::new();
         self.dump(message, |kind, payload| {
-            // Multicast routing has its own family numbers.
+            // Skip multicast routing rules, which use other family numbers.
             let family = match payload.first() {
                 Some(2) => Version::V4,
                 Some(10) => Version::V6,

@@ -1,4 +1,4 @@
-//! The encoding of expressions and data.
+//! Netlink encoding of nf_tables expressions and data.
 
 use super::Family;
 use super::expr::{Data, Expr, SetRef, Unreachable, Verdict};
@@ -44,8 +44,8 @@ fn value(m: &mut Message, kind: u16, bytes: &[u8]) {
 }
 
 impl Expr {
-    /// Encodes the name and the data of the expression. `ids` returns the numbers of the rule's anonymous
-    /// sets in order.
+    /// Encodes the expression's name and attributes. `ids` yields the IDs of the rule's anonymous sets in
+    /// order.
     pub(super) fn encode(&self, m: &mut Message, family: Family, ids: &mut impl Iterator<Item = u32>) {
         match self {
             Self::Meta { key, to } => expression(m, "meta", |m| {
@@ -152,8 +152,8 @@ fn nat(m: &mut Message, kind: u32, family: Family, address: u32, port: Option<u3
     }
 }
 
-/// Type and code of a refusal. If the family is known, the codes are ICMP's own. Otherwise the kernel
-/// translates them for the packet's family (`NFT_REJECT_ICMPX_*`).
+/// Returns the type and code for a `reject` expression. Single-family tables use ICMP or ICMPv6 codes; `inet`
+/// tables use `NFT_REJECT_ICMPX_*` codes, which the kernel translates per packet.
 fn reject_code(family: Family, what: Unreachable) -> (u32, u8) {
     match (family, what) {
         (Family::Inet, Unreachable::Port) => (2, 1),

@@ -1,5 +1,5 @@
-//! The expressions of a rule. Each loads, compares or acts on registers. The rule continues as long as every
-//! comparison is true.
+//! nf_tables expressions and a rule builder. Expressions load, compare or act on registers, and evaluation of
+//! a rule stops at the first failed comparison.
 
 use super::{Element, Family, Set, Type};
 use crate::netlink::ip_bytes;
@@ -8,34 +8,34 @@ use std::net::IpAddr;
 /// The first of the sixteen 32-bit registers (`NFT_REG32_00`). A link name or an IPv6 address takes four.
 pub const R0: u32 = 8;
 
-/// What happens to a packet.
+/// The verdict of a rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// This table accepts it.
+    /// Accept the packet. Other tables can still drop it.
     Accept,
-    /// It is dropped.
+    /// Drop the packet.
     Drop,
-    /// Continue in another chain, and return from it.
+    /// Evaluate the named chain, then resume in this one.
     Jump(String),
-    /// Continue in another chain.
+    /// Continue in the named chain without returning.
     Goto(String),
     /// Return to the chain that jumped here.
     Return,
 }
 
-/// Bytes, or a verdict.
+/// The value of a map element.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Data {
-    /// Value of a register.
+    /// Raw bytes to load into a register.
     Bytes(Vec<u8>),
-    /// A verdict.
+    /// A verdict, for use in a verdict map.
     Verdict(Verdict),
 }
 
 /// The set that a lookup uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SetRef {
-    /// A set of the table.
+    /// A named set in the same table.
     Named(String),
     /// A set that belongs to this rule.
     Anonymous(Set),
@@ -56,7 +56,7 @@ pub enum MetaKey {
     Protocol = 16,
 }
 
-/// The reason in an ICMP message of refusal, for either family.
+/// A family-independent ICMP "destination unreachable" code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unreachable {
     /// The host is unreachable.
@@ -70,136 +70,137 @@ pub enum Unreachable {
 pub enum CtKey {
     /// The state (new, established, …) as bits.
     State = 0,
-    /// 0 original, 1 reply.
+    /// The packet's direction: 0 for original, 1 for reply.
     Direction = 1,
-    /// `IPS_*` bits.
+    /// The `IPS_*` status bits.
     Status = 2,
-    /// Mark of the connection.
+    /// The connection mark.
     Mark = 3,
 }
 
-/// One expression.
+/// An expression in an nf_tables rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expr {
     /// Loads a property of the packet.
     Meta {
-        /// The property.
+        /// The property to load.
         key: MetaKey,
-        /// Register.
+        /// The destination register.
         to: u32,
     },
     /// Sets the packet's mark from a register.
     SetMark {
-        /// Register.
+        /// The source register.
         from: u32,
     },
     /// Loads bytes of the network header (`transport: false`) or the transport header.
     Payload {
-        /// Which header.
+        /// Whether to read the transport header instead of the network header.
         transport: bool,
-        /// Offset.
+        /// Offset from the start of the header, in bytes.
         offset: u32,
-        /// Length.
+        /// Number of bytes to load.
         len: u32,
-        /// Register.
+        /// The destination register.
         to: u32,
     },
     /// Loads a property of the connection.
     Ct {
-        /// The property.
+        /// The property to load.
         key: CtKey,
-        /// Register.
+        /// The destination register.
         to: u32,
     },
     /// Sets the connection's mark from a register.
     SetCtMark {
-        /// Register.
+        /// The source register.
         from: u32,
     },
-    /// Continues if the register is equal to the bytes, or differs from them.
+    /// Compares a register with a constant, and stops evaluating the rule if the test fails.
     Compare {
-        /// Register.
+        /// The register to compare.
         register: u32,
-        /// Whether it must be equal.
+        /// `true` to test for equality, `false` for inequality.
         equal: bool,
-        /// Value.
+        /// The bytes to compare against.
         value: Vec<u8>,
     },
-    /// Keeps the masked bits of a register.
+    /// Applies a bitwise AND to a register.
     Mask {
-        /// Register.
+        /// The register to modify in place.
         register: u32,
-        /// Bits.
+        /// The bits to keep.
         mask: Vec<u8>,
     },
     /// Loads a constant.
     Immediate {
-        /// Register.
+        /// The destination register.
         to: u32,
-        /// Value.
+        /// The bytes to load.
         value: Vec<u8>,
     },
     /// Continues if the set contains the key (or does not, if inverted). With a map, also loads the value.
     Lookup {
-        /// Set.
+        /// The set or map to search.
         set: SetRef,
-        /// Register of the key.
+        /// The register that holds the key.
         key: u32,
         /// Register for the value. With a verdict map, 0 means that the verdict is applied.
         to: Option<u32>,
-        /// Whether the set must not contain the key.
+        /// Whether to match keys that are not in the set.
         invert: bool,
     },
     /// Loads the type of the destination address (2: local).
     DestinationType {
-        /// Register.
+        /// The destination register.
         to: u32,
     },
     /// Loads a random number between `offset` and `offset + modulus - 1`.
     Random {
-        /// How many numbers are possible.
+        /// The number of possible values.
         modulus: u32,
-        /// The smallest number.
+        /// The smallest possible value.
         offset: u32,
-        /// Register.
+        /// The destination register.
         to: u32,
     },
-    /// Translates the destination.
+    /// Applies destination NAT.
     Dnat {
         /// Family of the address.
         family: Family,
-        /// Register of the address.
+        /// The register that holds the new address.
         address: u32,
-        /// Register of the port.
+        /// The register that holds the new port, or `None` to keep the port.
         port: Option<u32>,
     },
-    /// Translates the destination to an address of this host.
+    /// Redirects the packet to a local port.
     Redirect {
-        /// Register of the port.
+        /// The register that holds the new port.
         port: u32,
     },
-    /// Translates the source to the address of the outgoing link.
+    /// Applies source NAT using the output interface's address.
     Masquerade,
-    /// Translates the source to the address in a register.
+    /// Applies source NAT using the address in a register.
     Snat {
         /// Family of the address.
         family: Family,
-        /// Register of the address.
+        /// The register that holds the new address.
         address: u32,
     },
-    /// Refuses with an ICMP message.
+    /// Rejects the packet with an ICMP error.
     Reject(Unreachable),
-    /// Refuses a TCP connection with a reset.
+    /// Rejects the packet with a TCP reset.
     RejectTcp,
-    /// Hands the packet to a [queue](crate::nfqueue).
+    /// Sends the packet to the given [queue](crate::nfqueue).
     Queue(u16),
-    /// The same by the target NFQUEUE of iptables, for kernels that have only that.
+    /// Queues the packet through the iptables `NFQUEUE` target, for kernels without the native `queue`
+    /// expression.
     QueueOfIptables(u16),
     /// Counts packets and bytes.
     Counter,
     /// Excludes the packet from connection tracking.
     NoTrack,
-    /// Ends with a verdict.
+    /// Issues a verdict.
     Verdict(Verdict),
 }
 
@@ -209,31 +210,31 @@ pub mod state {
     pub const INVALID: u32 = 1;
     /// The connection has seen replies.
     pub const ESTABLISHED: u32 = 2;
-    /// The packet belongs to another connection.
+    /// The packet is related to an existing connection, such as an ICMP error.
     pub const RELATED: u32 = 4;
     /// The first packet of a connection.
     pub const NEW: u32 = 8;
 }
 
-/// The bit of `ct status` for a translated destination.
+/// The `ct status` bit that is set after destination NAT.
 pub const STATUS_DNAT: u32 = 0x20;
 
-/// A rule that is being written. The conditions are tested in order.
+/// A rule builder. Conditions are evaluated in the order in which they are added.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rule(Vec<Expr>);
 
 impl Rule {
-    /// A rule for all packets.
+    /// Creates an empty rule, which matches all packets.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Its expressions.
+    /// Returns the expressions in evaluation order.
     pub fn exprs(&self) -> &[Expr] {
         &self.0
     }
 
-    /// Its expressions without the test of the family, because a table for one family sees no other packets.
+    /// Returns the expressions without the family check, which is redundant in a single-family table.
     pub(super) fn exprs_of_one_family(&self) -> Vec<Expr> {
         let asks = |expr: &Expr| matches!(expr, Expr::Meta { key: MetaKey::Family, .. });
         let asked = self.0.iter().position(asks);
@@ -253,49 +254,50 @@ impl Rule {
         self.with(Expr::Compare { register: R0, equal, value })
     }
 
-    /// The packet arrived on this link.
+    /// Matches packets whose input interface is `link`.
     #[must_use]
     pub fn input(self, link: &str) -> Self {
         self.with(Expr::Meta { key: MetaKey::InputName, to: R0 }).compare(true, link_name(link))
     }
 
-    /// The packet arrived on a link whose name begins like this. iptables can read such a rule.
+    /// Matches packets whose input interface name starts with `prefix`. The encoding is compatible with
+    /// iptables.
     #[must_use]
     pub fn input_like(self, prefix: &str) -> Self {
         self.with(Expr::Meta { key: MetaKey::InputName, to: R0 }).compare(true, prefix.as_bytes().to_vec())
     }
 
-    /// The packet leaves on a link whose name begins like this.
+    /// Matches packets whose output interface name starts with `prefix`.
     #[must_use]
     pub fn output_like(self, prefix: &str) -> Self {
         self.with(Expr::Meta { key: MetaKey::OutputName, to: R0 }).compare(true, prefix.as_bytes().to_vec())
     }
 
-    /// The packet did not arrive on this link.
+    /// Matches packets whose input interface is not `link`.
     #[must_use]
     pub fn not_input(self, link: &str) -> Self {
         self.with(Expr::Meta { key: MetaKey::InputName, to: R0 }).compare(false, link_name(link))
     }
 
-    /// The packet leaves on this link.
+    /// Matches packets whose output interface is `link`.
     #[must_use]
     pub fn output(self, link: &str) -> Self {
         self.with(Expr::Meta { key: MetaKey::OutputName, to: R0 }).compare(true, link_name(link))
     }
 
-    /// The packet does not leave on this link.
+    /// Matches packets whose output interface is not `link`.
     #[must_use]
     pub fn not_output(self, link: &str) -> Self {
         self.with(Expr::Meta { key: MetaKey::OutputName, to: R0 }).compare(false, link_name(link))
     }
 
-    /// The packet arrived on a link of a named set.
+    /// Matches packets whose input interface is in the named set.
     #[must_use]
     pub fn input_in(self, set: &str) -> Self {
         self.with(Expr::Meta { key: MetaKey::InputName, to: R0 }).lookup(set)
     }
 
-    /// The packet leaves on a link of a named set.
+    /// Matches packets whose output interface is in the named set.
     #[must_use]
     pub fn output_in(self, set: &str) -> Self {
         self.with(Expr::Meta { key: MetaKey::OutputName, to: R0 }).lookup(set)
@@ -305,7 +307,7 @@ impl Rule {
         self.with(Expr::Lookup { set: SetRef::Named(set.to_owned()), key: R0, to: None, invert: false })
     }
 
-    /// The packet belongs to this family. (Repeated calls add the test only once.)
+    /// Matches packets of the given address family. Only the first call has an effect.
     #[must_use]
     pub fn family(self, family: Family) -> Self {
         let load = Expr::Meta { key: MetaKey::Family, to: R0 };
@@ -315,28 +317,28 @@ impl Rule {
         self.with(load).compare(true, vec![family.number()])
     }
 
-    /// The packet goes to this address.
+    /// Matches packets with destination address `ip`.
     #[must_use]
     pub fn daddr(self, ip: impl Into<IpAddr>) -> Self {
         let ip = ip.into();
         self.load_daddr(Family::for_ip(ip), R0).compare(true, ip_bytes(ip))
     }
 
-    /// The packet goes to this network.
+    /// Matches packets whose destination is in the subnet `ip/prefix`.
     #[must_use]
     pub fn daddr_in(self, ip: impl Into<IpAddr>, prefix: u8) -> Self {
         let ip = ip.into();
         self.load_daddr(Family::for_ip(ip), R0).network(ip, prefix)
     }
 
-    /// The packet comes from this network.
+    /// Matches packets whose source is in the subnet `ip/prefix`.
     #[must_use]
     pub fn saddr_in(self, ip: impl Into<IpAddr>, prefix: u8) -> Self {
         let ip = ip.into();
         self.load_saddr(Family::for_ip(ip), R0).network(ip, prefix)
     }
 
-    /// The packet comes from this address.
+    /// Matches packets with source address `ip`.
     #[must_use]
     pub fn saddr(self, ip: impl Into<IpAddr>) -> Self {
         let ip = ip.into();
@@ -345,7 +347,7 @@ impl Rule {
 
     fn network(self, ip: IpAddr, prefix: u8) -> Self {
         let bytes = ip_bytes(ip);
-        // The bits of each byte that belong to the network.
+        // Number of prefix bits in byte `n`.
         let bits = |n: usize| usize::from(prefix).saturating_sub(n * 8).min(8);
         let mask: Vec<u8> = (0..bytes.len()).map(|n| !(0xff_u16 >> bits(n)) as u8).collect();
         let network = bytes.iter().zip(&mask).map(|(byte, mask)| byte & mask).collect();
@@ -385,38 +387,38 @@ impl Rule {
         self.with(Expr::Meta { key: MetaKey::Protocol, to })
     }
 
-    /// The packet has this transport protocol (6 TCP, 17 UDP).
+    /// Matches packets with the given IP protocol number (6 for TCP, 17 for UDP).
     #[must_use]
     pub fn protocol(self, number: u8) -> Self {
         self.load_protocol(R0).compare(true, vec![number])
     }
 
-    /// The packet goes to this port.
+    /// Matches packets with the given destination port.
     #[must_use]
     pub fn dport(self, port: u16) -> Self {
         self.load_dport(R0).compare(true, port.to_be_bytes().to_vec())
     }
 
-    /// The packet comes from this port.
+    /// Matches packets with the given source port.
     #[must_use]
     pub fn sport(self, port: u16) -> Self {
         self.with(Expr::Payload { transport: true, offset: 0, len: 2, to: R0 })
             .compare(true, port.to_be_bytes().to_vec())
     }
 
-    /// The packet goes to an address of this host.
+    /// Matches packets whose destination is a local address.
     #[must_use]
     pub fn to_this_host(self) -> Self {
         self.with(Expr::DestinationType { to: R0 }).compare(true, 2u32.to_ne_bytes().to_vec())
     }
 
-    /// The packet belongs to a connection in one of these states.
+    /// Matches packets in any of the conntrack [`state`]s in `bits`.
     #[must_use]
     pub fn ct_state(self, bits: u32) -> Self {
         self.with(Expr::Ct { key: CtKey::State, to: R0 }).any_bit(bits)
     }
 
-    /// The packet belongs to a connection with one of these status bits.
+    /// Matches packets whose connection has any of the status `bits` set.
     #[must_use]
     pub fn ct_status(self, bits: u32) -> Self {
         self.with(Expr::Ct { key: CtKey::Status, to: R0 }).any_bit(bits)
@@ -426,20 +428,20 @@ impl Rule {
         self.with(Expr::Mask { register: R0, mask: bits.to_ne_bytes().to_vec() }).compare(false, vec![0; 4])
     }
 
-    /// The packet goes in the direction of the connection's first packet.
+    /// Matches packets in the connection's original direction.
     #[must_use]
     pub fn original(self) -> Self {
         self.with(Expr::Ct { key: CtKey::Direction, to: R0 }).compare(true, vec![0])
     }
 
-    /// The packet is a reply.
+    /// Matches packets in the connection's reply direction.
     #[must_use]
     pub fn reply(self) -> Self {
         self.with(Expr::Ct { key: CtKey::Direction, to: R0 }).compare(true, vec![1])
     }
 
-    /// Ends with a translation of the destination, for packets of this family. The named map gives the new
-    /// address and port. Its key is address, protocol and port, or only protocol and port.
+    /// Applies DNAT to packets of `family`, looking up the new address and port in `map`. The key is the
+    /// protocol and port, preceded by the destination address if `with_address` is set.
     #[must_use]
     pub fn dnat_by(self, map: SetRef, family: Family, with_address: bool) -> Self {
         let rule = if with_address {
@@ -455,8 +457,8 @@ impl Rule {
         })
     }
 
-    /// Ends with a translation of the destination to one of these addresses, which must have the same family.
-    /// Each connection gets a random one.
+    /// Applies DNAT to one of `targets`, chosen at random per connection. All targets must have the same
+    /// address family.
     #[must_use]
     pub fn dnat_random(self, targets: &[IpAddr]) -> Self {
         let family = targets.first().map_or(Family::Ip, |ip| Family::for_ip(*ip));
@@ -467,7 +469,7 @@ impl Rule {
         .with(Expr::Dnat { family, address: R0, port: None })
     }
 
-    /// Ends with a translation of the destination to one address and port.
+    /// Applies DNAT to `ip` and `port`.
     #[must_use]
     pub fn dnat_to(self, ip: impl Into<IpAddr>, port: u16) -> Self {
         let ip = ip.into();
@@ -479,7 +481,7 @@ impl Rule {
             .with(Expr::Dnat { family, address: R0, port: Some(next) })
     }
 
-    /// Ends with a translation of the source to an address.
+    /// Applies SNAT to `ip`.
     #[must_use]
     pub fn snat_to(self, ip: IpAddr) -> Self {
         self.with(Expr::Immediate { to: R0, value: ip_bytes(ip) })
@@ -501,39 +503,39 @@ impl Rule {
         })
     }
 
-    /// Ends with masquerading.
+    /// Masquerades matching packets.
     #[must_use]
     pub fn masquerade(self) -> Self {
         self.with(Expr::Masquerade)
     }
 
-    /// Ends with accept.
+    /// Accepts matching packets.
     #[must_use]
     pub fn accept(self) -> Self {
         self.with(Expr::Verdict(Verdict::Accept))
     }
 
-    /// Ends with drop.
+    /// Drops matching packets.
     #[must_use]
     pub fn drop(self) -> Self {
         self.with(Expr::Verdict(Verdict::Drop))
     }
 
-    /// Calls another chain.
+    /// Jumps to `chain`.
     #[must_use]
     pub fn jump(self, chain: &str) -> Self {
         self.with(Expr::Verdict(Verdict::Jump(chain.to_owned())))
     }
 }
 
-/// A link's name as it is stored in registers.
+/// Encodes an interface name for a register, NUL-padded to 16 bytes.
 pub fn link_name(name: &str) -> Vec<u8> {
     let mut bytes = name.as_bytes().to_vec();
     bytes.resize(16, 0);
     bytes
 }
 
-/// Address and port as the value of a map.
+/// Encodes an address and port as a map value.
 pub fn address_and_port(ip: IpAddr, port: u16) -> Vec<u8> {
     let [high, low] = port.to_be_bytes();
     let mut bytes = ip_bytes(ip);
@@ -541,7 +543,7 @@ pub fn address_and_port(ip: IpAddr, port: u16) -> Vec<u8> {
     bytes
 }
 
-/// Protocol and port as the key of a set or map.
+/// Encodes a protocol and port as a set or map key.
 pub fn protocol_and_port(protocol: u8, port: u16) -> Vec<u8> {
     let [high, low] = port.to_be_bytes();
     vec![protocol, 0, 0, 0, high, low, 0, 0]

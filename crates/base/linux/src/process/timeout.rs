@@ -1,4 +1,4 @@
-//! Waiting for a child with a time limit. A child that does not end in time is killed, and that is an error.
+//! Waiting for a child process with a timeout. On timeout, the child is killed and an error is returned.
 
 use std::{
     io::{self, Read},
@@ -12,10 +12,10 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use super::pidfd;
 
 fn timeout_error(limit: Duration) -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, format!("it did not end within {limit:?}"))
+    io::Error::new(io::ErrorKind::TimedOut, format!("process did not exit within {limit:?}"))
 }
 
-/// Polls until the deadline. Returns false if nothing has happened by then.
+/// Polls `fds` until `deadline`. Returns `false` on timeout.
 fn wait(fds: &mut [PollFd<'_>], deadline: Instant) -> io::Result<bool> {
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
@@ -30,9 +30,14 @@ fn wait(fds: &mut [PollFd<'_>], deadline: Instant) -> io::Result<bool> {
     }
 }
 
-/// Waits for the end of a child.
+/// Waits up to `limit` for `child` to exit.
+///
+/// # Errors
+///
+/// Kills the child and fails with `TimedOut` if `limit` expires. Also fails if the child cannot be polled or
+/// reaped.
 pub fn wait_within(child: &mut Child, limit: Duration) -> io::Result<ExitStatus> {
-    // If the child was already reaped, it has no process any more.
+    // A pidfd cannot be opened for a child that has already been reaped.
     if let Some(status) = child.try_wait()? {
         return Ok(status);
     }
@@ -40,20 +45,29 @@ pub fn wait_within(child: &mut Child, limit: Duration) -> io::Result<ExitStatus>
     if wait(&mut [PollFd::new(&pidfd, PollFlags::IN)], Instant::now() + limit)? {
         return child.wait();
     }
-    // It is our child and not reaped yet, so the kill reaches the right process.
+    // The child has not been reaped, so its PID cannot have been reused.
     child.kill()?;
     child.wait()?;
     Err(timeout_error(limit))
 }
 
-/// As [`Command::output`]. Also waits for processes that the child leaves behind with its standard output or
-/// error.
+/// Runs `command` like [`Command::output`], with a timeout. Also waits for descendants that keep stdout or
+/// stderr open.
+///
+/// # Errors
+///
+/// Fails if the command cannot be spawned, and otherwise like [`finish_within`].
 pub fn output_within(command: &mut Command, limit: Duration) -> io::Result<Output> {
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     finish_within(&mut child, limit)
 }
 
-/// As [`Child::wait_with_output`].
+/// Collects a child's output like [`Child::wait_with_output`], with a timeout.
+///
+/// # Errors
+///
+/// Kills the child and fails with `TimedOut` if `limit` expires; the message includes the output so far. Also
+/// fails if the output cannot be read.
 pub fn finish_within(child: &mut Child, limit: Duration) -> io::Result<Output> {
     drop(child.stdin.take());
     let deadline = Instant::now() + limit;
@@ -102,7 +116,7 @@ fn read_both(
     Ok(())
 }
 
-/// Reads once. Closes a stream that has reached its end.
+/// Reads one chunk into `seen`, closing the stream at EOF.
 fn take(stream: &mut Option<impl Read>, buffer: &mut [u8], seen: &mut Vec<u8>) -> io::Result<()> {
     let Some(open) = stream else { return Ok(()) };
     match open.read(buffer) {

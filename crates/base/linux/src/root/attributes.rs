@@ -1,4 +1,4 @@
-//! Attributes of the object behind a descriptor: owner, mode, times, extended attributes.
+//! File metadata access through file descriptors: owner, mode, timestamps and extended attributes.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -8,16 +8,16 @@ use std::os::unix::ffi::OsStrExt;
 use rustix::fs::{AtFlags, Gid, Mode, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
-/// The owner to set. `None` leaves that id unchanged.
+/// The ownership to set on a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Owner {
-    /// User id.
+    /// The new user ID, or `None` to leave it unchanged.
     pub uid: Option<u32>,
-    /// Group id.
+    /// The new group ID, or `None` to leave it unchanged.
     pub gid: Option<u32>,
 }
 
-/// A time of a file: seconds since the epoch (may be negative) and nanoseconds.
+/// A file timestamp, which may precede the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FileTime {
     /// Seconds since 1970-01-01T00:00:00Z.
@@ -26,13 +26,18 @@ pub struct FileTime {
     pub nanoseconds: u32,
 }
 
-/// The path of an `O_PATH` descriptor, for calls that take only paths. The kernel goes directly to the
-/// object, even if it is a symbolic link, and does not follow it.
+/// Returns the `/proc/self/fd` path of `fd`, for system calls that do not accept `O_PATH` file descriptors.
+/// If `fd` refers to a symlink, the path resolves to the symlink itself.
 pub(super) fn proc_path(fd: BorrowedFd<'_>) -> String {
     format!("/proc/self/fd/{}", fd.as_raw_fd())
 }
 
-/// The names of the extended attributes of the object behind `fd`, which may be an `O_PATH` descriptor.
+/// Lists the extended attribute names of `fd`, which may be opened with `O_PATH`. The list is empty if the
+/// filesystem does not support them.
+///
+/// # Errors
+///
+/// Fails if `/proc` is not mounted or listxattr(2) fails.
 pub fn list_xattrs(fd: BorrowedFd<'_>) -> io::Result<Vec<OsString>> {
     let path = proc_path(fd);
     loop {
@@ -53,7 +58,12 @@ pub fn list_xattrs(fd: BorrowedFd<'_>) -> io::Result<Vec<OsString>> {
     }
 }
 
-/// The value of an extended attribute of the object behind `fd`, which may be an `O_PATH` descriptor.
+/// Reads an extended attribute of `fd`, which may be opened with `O_PATH`. Returns `None` if it is unset or
+/// unsupported.
+///
+/// # Errors
+///
+/// Fails if `/proc` is not mounted or permission is denied.
 pub fn get_xattr(fd: BorrowedFd<'_>, name: &OsStr) -> io::Result<Option<Vec<u8>>> {
     let path = proc_path(fd);
     loop {
@@ -74,28 +84,48 @@ pub fn get_xattr(fd: BorrowedFd<'_>, name: &OsStr) -> io::Result<Option<Vec<u8>>
     }
 }
 
-/// Sets an extended attribute of the object behind `fd`, which may be an `O_PATH` descriptor.
+/// Sets an extended attribute on `fd`, which may be opened with `O_PATH`.
+///
+/// # Errors
+///
+/// Fails if `/proc` is not mounted, permission is denied, or the attribute is unsupported or too large.
 pub fn set_xattr(fd: BorrowedFd<'_>, name: &OsStr, value: &[u8]) -> io::Result<()> {
     Ok(rustix::fs::setxattr(proc_path(fd), name, value, XattrFlags::empty())?)
 }
 
-/// Removes an extended attribute of the object behind `fd`, which may be an `O_PATH` descriptor.
+/// Removes an extended attribute from `fd`, which may be opened with `O_PATH`.
+///
+/// # Errors
+///
+/// Fails if `/proc` is not mounted, permission is denied, or the attribute is not set.
 pub fn remove_xattr(fd: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     Ok(rustix::fs::removexattr(proc_path(fd), name)?)
 }
 
-/// Sets owner and group of the object behind `fd`, which may be an `O_PATH` descriptor of a link.
+/// Sets the owner and group of `fd`, which may be a symlink opened with `O_PATH`.
+///
+/// # Errors
+///
+/// Fails if permission is denied, an ID is not mapped in the user namespace, or the filesystem is read-only.
 pub fn set_owner(fd: BorrowedFd<'_>, owner: Owner) -> io::Result<()> {
     let (uid, gid) = (owner.uid.map(Uid::from_raw), owner.gid.map(Gid::from_raw));
     Ok(rustix::fs::chownat(fd, "", uid, gid, AtFlags::EMPTY_PATH)?)
 }
 
-/// Sets the permission bits of the object behind `fd`, which may be an `O_PATH` descriptor.
+/// Sets the permission bits of `fd`, which may be opened with `O_PATH`.
+///
+/// # Errors
+///
+/// Fails if `/proc` is not mounted, permission is denied, or the filesystem is read-only.
 pub fn set_mode(fd: BorrowedFd<'_>, mode: u32) -> io::Result<()> {
     Ok(rustix::fs::chmod(proc_path(fd), Mode::from_raw_mode(mode))?)
 }
 
-/// Sets the times of access and of modification of the object behind `fd`, which may be an `O_PATH` descriptor.
+/// Sets the access and modification times of `fd`, which may be opened with `O_PATH`.
+///
+/// # Errors
+///
+/// Fails if a timestamp is invalid, permission is denied, or the filesystem is read-only.
 pub fn set_times(fd: BorrowedFd<'_>, accessed: FileTime, modified: FileTime) -> io::Result<()> {
     let spec = |time: FileTime| Timespec { tv_sec: time.seconds, tv_nsec: i64::from(time.nanoseconds) };
     let times = Timestamps { last_access: spec(accessed), last_modification: spec(modified) };

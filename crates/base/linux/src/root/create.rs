@@ -1,4 +1,4 @@
-//! Creates the object that a path names, even if links in the path lead to objects that do not exist yet.
+//! Creation of files and directories through dangling symlinks.
 
 use std::{
     io,
@@ -10,7 +10,7 @@ use rustix::{fs::FileType, io::Errno};
 
 use super::{Links, Result, Root};
 
-/// The object to create if there is none.
+/// The type of file to create if a path does not exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CreateAs {
     /// A directory.
@@ -19,13 +19,18 @@ pub enum CreateAs {
     File,
 }
 
-/// After this many links, the path counts as a loop (MAXSYMLINKS of path_resolution(7)).
+/// Maximum number of symlinks to follow before failing with `ELOOP` (`MAXSYMLINKS`, path_resolution(7)).
 const MAX_SYMLINKS: usize = 40;
 
 impl Root {
-    /// Opens (`O_PATH`) the object that a path names. If it does not exist, creates it with its parent
-    /// directories. Links are followed within the root, even if their target does not exist yet, like
-    /// `/etc/resolv.conf` in many images. open(2) and mkdir(2) would refuse those.
+    /// Opens `path` with `O_PATH`, creating it and its parent directories if necessary.
+    ///
+    /// Symlinks are followed within the root even if they dangle, as `/etc/resolv.conf` does in many images.
+    /// Plain open(2) and mkdir(2) would fail on such paths.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a parent is not a directory, a component cannot be created, or there are too many symlinks.
     pub fn open_or_create(&self, path: impl AsRef<Path>, missing: CreateAs) -> Result<OwnedFd> {
         let mut path = path.as_ref().to_owned();
         for _ in 0..=MAX_SYMLINKS {
@@ -40,8 +45,8 @@ impl Root {
         Err(self.refused("open", &path, Errno::LOOP))
     }
 
-    /// Creates the missing parts of a path. Stops at the first link without a target, and returns the path
-    /// with this link resolved.
+    /// Creates the missing components of `path`. At the first dangling symlink, stops and returns the path
+    /// with that symlink expanded.
     fn create_or_follow(&self, path: &Path, missing: CreateAs) -> Result<Option<PathBuf>> {
         let parts: Vec<Component<'_>> =
             path.components().filter(|part| *part != Component::RootDir).collect();
@@ -54,11 +59,10 @@ impl Root {
                 Ok(stat) if FileType::from_raw_mode(stat.st_mode) == FileType::Symlink => {
                     match self.open_path(&walked, Links::Follow) {
                         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                            // An absolute target replaces the path above it.
+                            // `join` discards the parent if the target is absolute.
                             let led = above.join(self.readlink(&walked)?);
                             let last = at + 1 == parts.len();
-                            // Joining an empty rest would only add a slash, and then the path would mean a
-                            // directory.
+                            // Joining an empty `rest` would append a slash, which would require a directory.
                             return Ok(Some(if last { led } else { led.join(rest) }));
                         }
                         other => drop(other?),
@@ -80,7 +84,7 @@ impl Root {
             CreateAs::File => self.create_new(path, 0o644).map(drop),
         };
         match made {
-            // Somebody else created it first.
+            // Another process created the entry concurrently.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             other => other,
         }

@@ -1,5 +1,4 @@
-//! Removes whole trees whose content belongs to somebody else: no link is followed, no mount is entered, and
-//! any depth works.
+//! Recursive removal of untrusted trees of any depth, without following symlinks or crossing mount points.
 
 use std::ffi::OsStr;
 use std::io;
@@ -10,9 +9,12 @@ use rustix::io::Errno;
 
 use super::list_dir;
 
-/// Removes the object `name` in `dir`, with its whole tree if it is a directory. It is not an error if there
-/// is none. Links are removed, not followed. Directories without permissions are made accessible first, which
-/// matters only without CAP_DAC_OVERRIDE.
+/// Recursively removes the entry `name` from `dir` without following symlinks. Succeeds if it does not exist.
+///
+/// # Errors
+///
+/// Fails if an entry cannot be removed, such as one in an inaccessible directory without `CAP_DAC_OVERRIDE`.
+/// A mount point in the tree causes `EBUSY`.
 pub fn remove_tree_at(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     match rustix::fs::unlinkat(dir, name, AtFlags::empty()) {
         Ok(()) | Err(Errno::NOENT) => return Ok(()),
@@ -27,24 +29,23 @@ pub fn remove_tree_at(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     }
 }
 
-/// How many directories deep the removal descends before it moves the rest up. This limits the use of stack
-/// and descriptors.
+/// Maximum recursion depth, which bounds stack and file descriptor usage. Deeper subtrees are moved to the
+/// top first.
 const REMOVE_DEPTH: usize = 128;
 
 /// Empties the directory `name` in `dir`.
 fn empty_tree(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     let top = open_to_empty(dir, name)?;
     let mut moved = 0;
-    // One pass is enough, unless subtrees were moved up to here.
+    // Repeat, because a pass may move deep subtrees into this directory.
     while !list_dir(top.as_fd())?.is_empty() {
         empty_directory(top.as_fd(), top.as_fd(), 0, &mut moved)?;
     }
     Ok(())
 }
 
-/// Opens a directory whose content will be removed. File systems that are mounted there belong to somebody
-/// else and are not entered. This includes bind mounts of the same file system, which have the same device
-/// number.
+/// Opens a directory in order to empty it. Rejects mount points, including bind mounts of the same
+/// filesystem, which a device number check would miss.
 fn open_to_empty(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
     let resolve = ResolveFlags::NO_XDEV | ResolveFlags::NO_SYMLINKS | ResolveFlags::BENEATH;
     loop {

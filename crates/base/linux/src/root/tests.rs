@@ -1,4 +1,4 @@
-//! Tests of roots, in scratch folders.
+//! Tests for `Root`, using temporary directories.
 
 use super::*;
 use std::io::{Read, Write};

@@ -1,10 +1,11 @@
-//! Calls of i386 that exist twice: with their own number, and through `socketcall(2)` or `ipc(2)`, whose
-//! first argument selects the call. A rule for a call must cover both. Otherwise a program could bypass a
-//! filter that forbids `socket` by using `socketcall`.
+//! Multiplexed system calls on i386.
 //!
-//! The arguments after the first one cannot be compared, because the real arguments of a socket call are in
-//! memory. So there, the number of the call replaces a rule's condition on the first argument. libseccomp
-//! does the same.
+//! Socket and IPC calls are reachable both directly and through `socketcall(2)` or `ipc(2)`, whose first
+//! argument selects the call. A rule must cover both, or `socketcall` could bypass a filter that denies
+//! `socket`.
+//!
+//! The real arguments of `socketcall` are in memory, where a filter cannot inspect them. As in libseccomp, a
+//! check of the call number replaces the rule's condition on the first argument.
 
 use super::{Architecture, Comparison, Condition};
 
@@ -54,7 +55,8 @@ pub(super) fn are_sorted() -> bool {
     sorted(&SOCKET_CALLS) && sorted(&IPC_CALLS)
 }
 
-/// The second way to make a call: the number of the multiplexer, and the rule's conditions for it.
+/// Returns the multiplexer's system call number and the translated conditions, if `name` is multiplexed on
+/// `architecture`.
 pub(super) fn via_multiplexer(
     architecture: Architecture,
     name: &str,

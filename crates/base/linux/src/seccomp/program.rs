@@ -1,9 +1,9 @@
-//! Classic BPF: fragments with relative jumps, which are combined from the leaves up, and an interpreter for
-//! tests.
+//! Classic BPF generation from position-independent fragments that are combined bottom-up, plus an
+//! interpreter for tests.
 
 use super::{Action, Comparison, CompileError, Condition, Decision};
 
-/// Instructions of linux/bpf_common.h.
+/// Opcodes from linux/bpf_common.h.
 mod op {
     pub const LOAD: u16 = 0x20;
     pub const JUMP: u16 = 0x05;
@@ -19,7 +19,6 @@ const OFFSET_NUMBER: u32 = 0;
 const OFFSET_ARCHITECTURE: u32 = 4;
 const OFFSET_ARGUMENTS: u32 = 16;
 
-/// One instruction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Instruction {
     code: u16,
@@ -32,30 +31,30 @@ fn plain(code: u16, k: u32) -> Instruction {
     Instruction { code, yes: 0, no: 0, k }
 }
 
-/// A filter that can be loaded.
+/// A compiled seccomp filter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Program {
     instructions: Vec<Instruction>,
 }
 
-/// The data about a call that a filter sees.
+/// The input to a filter, corresponding to `struct seccomp_data`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CallData {
-    /// Number.
+    /// The system call number.
     pub number: u32,
-    /// AUDIT_ARCH_* value.
+    /// The caller's `AUDIT_ARCH_*` value.
     pub architecture: u32,
-    /// Arguments.
+    /// The raw system call arguments.
     pub arguments: [u64; 6],
 }
 
 impl Program {
-    /// Number of instructions.
+    /// Returns the number of instructions.
     pub fn len(&self) -> usize {
         self.instructions.len()
     }
 
-    /// Whether it is empty. A compiled program never is.
+    /// Returns whether the program has no instructions, which is never true after compilation.
     pub fn is_empty(&self) -> bool {
         self.instructions.is_empty()
     }
@@ -65,7 +64,8 @@ impl Program {
         self.instructions.iter().map(raw).collect()
     }
 
-    /// The filter's answer, computed like in the kernel, for tests and explanations.
+    /// Evaluates the filter for `call` as the kernel would, and returns the `SECCOMP_RET_*` value. For tests
+    /// and diagnostics.
     pub fn answer(&self, call: &CallData) -> u32 {
         let mut accumulator = 0_u32;
         let mut at = 0;
@@ -146,7 +146,7 @@ impl Fragment {
         Fragment(all)
     }
 
-    /// Runs `below` if the accumulator is less than `pivot`, otherwise `from`. Both must end with an answer.
+    /// Runs `below` if the accumulator is less than `pivot`, otherwise `from`. Both must end in a return.
     pub(super) fn branch(pivot: u32, below: Fragment, from: Fragment) -> Fragment {
         let mut all = match u8::try_from(below.0.len()) {
             Ok(length) => vec![Instruction { code: op::JGE, yes: length, no: 0, k: pivot }],
@@ -178,7 +178,7 @@ pub(super) enum Width {
 }
 
 impl Width {
-    /// Whether a condition compares no bit at all, and so is always true.
+    /// Returns whether `condition` masks out all compared bits and is therefore always true.
     pub(super) fn ignores(self, condition: &Condition) -> bool {
         match (self, condition.comparison) {
             (Width::Low, Comparison::MaskedEqual(mask)) => low(mask) == 0,
@@ -188,7 +188,7 @@ impl Width {
     }
 }
 
-/// A binary search over the ranges.
+/// Generates a binary search over `ranges`.
 pub(super) fn decide(ranges: &[(u32, Decision)], width: Width) -> Fragment {
     if let [(_, decision)] = ranges {
         return leaf(decision, width);
@@ -217,7 +217,7 @@ enum JumpTarget {
     Fails,
 }
 
-/// Answers if all conditions are true, and otherwise continues after the fragment.
+/// Generates code that returns `action` if all conditions hold, and otherwise falls through.
 fn conditional(conditions: &[Condition], action: Action, width: Width) -> Vec<Instruction> {
     let piece = match width {
         Width::Low => low_condition,
@@ -230,7 +230,7 @@ fn conditional(conditions: &[Condition], action: Action, width: Width) -> Vec<In
         let end = code.len() + piece.len();
         for (mut instruction, yes, no) in piece {
             let here = code.len() + 1;
-            // There are at most 6 conditions with 5 instructions each, so every distance fits into a byte.
+            // There are at most 6 conditions of up to 6 instructions each, so every offset fits in a byte.
             let distance = |goal: JumpTarget| match goal {
                 JumpTarget::Next => 0,
                 JumpTarget::Holds => (end - here) as u8,
@@ -245,7 +245,7 @@ fn conditional(conditions: &[Condition], action: Action, width: Width) -> Vec<In
     code
 }
 
-/// A 64 bit comparison of two words, the high one first.
+/// Generates a 64-bit comparison from two 32-bit ones, starting with the high word.
 fn condition(condition: &Condition) -> Vec<(Instruction, JumpTarget, JumpTarget)> {
     use JumpTarget::{Fails, Holds, Next};
     let offset = OFFSET_ARGUMENTS + 8 * u32::from(condition.argument);
@@ -308,7 +308,7 @@ fn condition(condition: &Condition) -> Vec<(Instruction, JumpTarget, JumpTarget)
     }
 }
 
-/// A comparison of the low word only.
+/// Generates a comparison of the low 32 bits only.
 fn low_condition(condition: &Condition) -> Vec<(Instruction, JumpTarget, JumpTarget)> {
     use JumpTarget::{Fails, Next};
     let load = (plain(op::LOAD, OFFSET_ARGUMENTS + 8 * u32::from(condition.argument)), Next, Next);

@@ -1,13 +1,12 @@
-//! The numbers of the system calls by name on x86_64, i386, x32 (without its bit) and aarch64; -1 if the
-//! architecture does not have the call.
+//! System call numbers for x86_64, i386, x32 (without `X32_BIT`) and aarch64, sorted by name. -1 means that
+//! the architecture lacks the call.
 //!
-//! They come from the kernel's headers (asm/unistd_64.h, unistd_32.h, unistd_x32.h, asm-generic/unistd.h),
-//! and are sorted by name.
+//! Taken from the kernel headers asm/unistd_64.h, unistd_32.h, unistd_x32.h and asm-generic/unistd.h.
 
-/// One call: its name and its four numbers.
+/// A system call's name and its number on each architecture.
 pub(super) type Row = (&'static str, [i16; 4]);
 
-/// The row of a call.
+/// Looks up a system call by name.
 pub(super) fn find(name: &str) -> Option<&'static Row> {
     let index = TABLE.binary_search_by_key(&name, |row| row.0).ok()?;
     Some(&TABLE[index])

@@ -85,7 +85,7 @@ fn the_program_answers_as_the_policy_reads() {
     ];
     for architecture in [Architecture::X86_64, Architecture::X86, Architecture::X32] {
         let base = if architecture == Architecture::X32 { X32_BIT } else { 0 };
-        // On i386, socketcall stands for the socket calls. Another test covers that.
+        // Skip socketcall on i386, which multiplexes the socket calls and has its own test.
         for number in (base..base + 600).filter(|number| (architecture, *number) != (Architecture::X86, 102))
         {
             for value in values {

@@ -269,7 +269,7 @@ fn a_connection_that_takes_the_port_of_a_listed_one_is_not_deleted() {
         t.commit(&mut Socket::netfilter().expect("socket")).expect("commit");
         let server = std::net::TcpListener::bind((backend, 5000)).expect("bind");
         let mut client = std::net::TcpStream::connect("127.0.0.9:5000").expect("connect");
-        // Who closes last has its port free at once.
+        // Close the server side first, so that the client's port skips TIME_WAIT and can be reused.
         drop(server.accept().expect("accept"));
         std::io::Read::read_to_end(&mut client, &mut Vec::new()).expect("the end");
     };

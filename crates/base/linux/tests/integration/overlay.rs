@@ -1,11 +1,11 @@
-//! Overlays in both ways: for new kernels and for old ones. Needs root.
+//! Tests overlay mounts with both `lowerdir+` and the fallback for older kernels. Requires root.
 
 use gantry_linux::mount::DetachedMount;
 use std::fs;
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::PathBuf;
 
-/// Creates a folder with this many layers. Each has its own file, and one that exists in all of them.
+/// Creates `count` layers in `dir`. Each has one unique file and one file that all layers share.
 fn layers(dir: &tempfile::TempDir, count: usize) -> Vec<PathBuf> {
     let lower: Vec<PathBuf> = (0..count).map(|n| dir.path().join(format!("layer-{n}"))).collect();
     for (number, layer) in lower.iter().enumerate() {

@@ -1,9 +1,9 @@
-//! Turns limits into files of the v1 controllers.
+//! Translation of limits to cgroup v1 control files.
 
 use super::{IfMissing, Limits, Setting, SettingList, pids_text, set};
 
 impl Limits {
-    /// The settings for v1 hierarchies.
+    /// Returns the control file writes for cgroup v1.
     pub fn v1(&self) -> Vec<Setting> {
         let mut list = SettingList::default();
         self.memory_v1(&mut list);
@@ -28,8 +28,7 @@ impl Limits {
         let memory = &self.memory;
         let hierarchy = memory.use_hierarchy.map(u8::from);
         list.add(IfMissing::Fine, "memory", "memory.use_hierarchy", hierarchy);
-        // The limit for memory and swap together may not be less than the one for memory alone. So to remove
-        // the memory limit, the other must be removed first.
+        // The memory+swap limit must not be below the memory limit, so it has to be lifted first.
         let lift_first = memory.limit.is_some_and(|limit| limit < 0);
         if lift_first {
             let absence = if memory.swap.is_some() { IfMissing::Report } else { IfMissing::Fine };
@@ -47,7 +46,7 @@ impl Limits {
 
     fn cpu_v1(&self, list: &mut SettingList) {
         let cpu = &self.cpu;
-        // The kernel refuses a weight for an idle group.
+        // The kernel rejects a weight for an idle cgroup.
         list.put("cpu", "cpu.shares", set(&cpu.shares).filter(|_| cpu.idle != Some(1)));
         list.put("cpu", "cpu.cfs_period_us", set(&cpu.period));
         list.put("cpu", "cpu.cfs_quota_us", set(&cpu.quota));

@@ -1,10 +1,9 @@
-//! Turns limits into files of the unified hierarchy. Values that v1 counts differently are converted like in
-//! runc.
+//! Translation of limits to cgroup v2 control files. Values on a v1 scale are converted as in runc.
 
 use super::{CurrentLimits, IfMissing, Limits, Setting, SettingList, pids_text, set};
 
 impl Limits {
-    /// The settings for the unified hierarchy.
+    /// Returns the control file writes for cgroup v2.
     pub fn v2(&self, in_force: &CurrentLimits) -> Vec<Setting> {
         let mut list = SettingList::default();
         let memory = &self.memory;
@@ -24,7 +23,7 @@ impl Limits {
         list.0
     }
 
-    /// Limits for which v2 has no file, by their names in the specification.
+    /// Returns the OCI spec names of the configured limits that have no cgroup v2 equivalent.
     pub fn without_v2(&self) -> Vec<&'static str> {
         let (memory, cpu) = (&self.memory, &self.cpu);
         let given = [
@@ -40,14 +39,14 @@ impl Limits {
         given.into_iter().filter(|(_, given)| *given).map(|(name, _)| name).collect()
     }
 
-    /// The files that the caller specified directly.
+    /// Returns the control file writes for the raw `unified` values.
     pub fn unified_settings(&self) -> Vec<Setting> {
         let setting = |(file, value): (&String, &str)| Setting {
             controller: file.split('.').next().unwrap_or_default().to_owned(),
             choices: vec![(file.clone(), value.to_owned())],
             absence: IfMissing::Error,
         };
-        // Files with a line for each device take one line at a time.
+        // Per-device files accept only one line per write.
         let lines = self
             .unified
             .iter()
@@ -55,11 +54,11 @@ impl Limits {
         lines.map(setting).collect()
     }
 
-    /// v2 limits swap alone, while the specification limits memory and swap together.
+    /// Computes `memory.swap.max`, which limits swap alone, from the OCI limit for memory plus swap.
     fn swap_v2(&self, in_force: &CurrentLimits) -> Option<String> {
         let limit = self.memory.limit.or(in_force.memory_max);
         match (self.memory.swap, limit) {
-            // As on v1, a group without a memory limit has no swap limit.
+            // As on v1, lifting the memory limit also lifts the swap limit.
             (None, _) => self.memory.limit.filter(|limit| *limit < 0).map(max_or),
             (Some(swap), _) if swap < 0 => Some("max".to_owned()),
             (Some(swap), Some(limit)) if limit > 0 => Some((swap - limit).max(0).to_string()),
@@ -69,7 +68,7 @@ impl Limits {
 
     fn cpu_v2(&self, list: &mut SettingList, in_force: &CurrentLimits) {
         let cpu = &self.cpu;
-        // The kernel refuses a weight for an idle group.
+        // The kernel rejects a weight for an idle cgroup.
         let weight = set(&cpu.shares).filter(|_| cpu.idle != Some(1)).map(weight_of_shares);
         list.put("cpu", "cpu.weight", weight);
         let quota = set(&cpu.quota).map(max_or);
@@ -127,13 +126,13 @@ pub fn weight_of_shares(shares: u64) -> u64 {
         shares => {
             let log = log2(shares);
             let exponent = (log * log + 125.0 * log) / 612.0 - 7.0 / 34.0;
-            // This subtracts the rounding error, which would otherwise raise whole numbers by one.
+            // Subtract an epsilon so that floating-point error does not round an exact result up.
             (power_of_ten(exponent) - 1e-9).ceil() as u64
         }
     }
 }
 
-/// Binary logarithm as a series. libm would be one more library in the static executables.
+/// Computes the binary logarithm by series expansion, to avoid linking libm into the static executables.
 fn log2(number: u64) -> f64 {
     let whole = number.max(1).ilog2();
     let rest = number.max(1) as f64 / (1_u64 << whole) as f64;
@@ -147,7 +146,7 @@ fn log2(number: u64) -> f64 {
     f64::from(whole) + 2.0 * sum / std::f64::consts::LN_2
 }
 
-/// Ten to the power of a number between 0 and 5, with the series of the exponential function.
+/// Computes `10^exponent` by Taylor series, for an exponent between 0 and 5.
 fn power_of_ten(exponent: f64) -> f64 {
     let x = exponent * std::f64::consts::LN_10;
     let (mut term, mut sum) = (1.0, 1.0);
@@ -158,7 +157,7 @@ fn power_of_ten(exponent: f64) -> f64 {
     sum
 }
 
-/// Converts weights of blkio (10..=1000) to those of io (1..=10000), like runc and crun.
+/// Converts a v1 `blkio` weight (10..=1000) to a v2 `io` weight (1..=10000), as runc and crun do.
 fn weight_of_block(weight: u64) -> u64 {
     1 + (weight.clamp(10, 1000) - 10) * 9999 / 990
 }
