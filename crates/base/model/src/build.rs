@@ -1,7 +1,7 @@
-//! A build as its clients see it: its steps, the transfers in them, and their output.
+//! Build progress as reported to clients: steps, transfers and process output.
 //!
-//! BuildKit's status stream (`moby.buildkit.v1.StatusResponse`) has the same parts. A step is sent again
-//! whenever it changes, and the last message is valid.
+//! These types mirror BuildKit's status stream (`moby.buildkit.v1.StatusResponse`). A step is resent whenever
+//! it changes, and the latest message supersedes earlier ones.
 
 mod entry;
 
@@ -16,11 +16,11 @@ use std::sync::Arc;
 /// One step of a build. BuildKit calls it a vertex.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Step {
-    /// Its identity within the build.
+    /// Digest that identifies the step within the build.
     pub digest: Digest,
-    /// Its description for users: `[stage-1 2/5] RUN make`.
+    /// Display name, such as `[stage-1 2/5] RUN make`.
     pub name: String,
-    /// Steps that it waits for.
+    /// Digests of the steps that this step depends on.
     pub inputs: Vec<Digest>,
     /// Start time.
     #[schemars(with = "Option<crate::time::Time>")]
@@ -28,21 +28,21 @@ pub struct Step {
     /// End time.
     #[schemars(with = "Option<crate::time::Time>")]
     pub completed: Option<Timestamp>,
-    /// Whether its result came from the cache.
+    /// Whether the result came from the build cache.
     pub cached: bool,
-    /// Why it failed.
+    /// Error message, if the step failed.
     pub error: Option<String>,
 }
 
-/// A part of a step that takes time, such as a download or an extraction.
+/// Progress of a long-running operation within a step, such as a download or an extraction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "BuildTransfer")]
 pub struct Transfer {
-    /// The step.
+    /// Digest of the step that performs the transfer.
     pub step: Digest,
-    /// Its identity within the step, as shown to users: `sha256:…`, `transferring context:`.
+    /// User-visible identifier within the step, such as `sha256:…` or `transferring context:`.
     pub id: String,
-    /// Bytes so far.
+    /// Number of bytes transferred so far.
     pub current: u64,
     /// Total number of bytes; 0 if unknown.
     pub total: u64,
@@ -57,66 +57,66 @@ pub struct Transfer {
 /// Output of a step's process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Output {
-    /// The step.
+    /// Digest of the step that produced the output.
     pub step: Digest,
-    /// Whether it is from standard error.
+    /// Whether the output was written to stderr.
     pub is_error: bool,
-    /// The bytes.
+    /// Raw output, base64-encoded in JSON.
     #[serde(with = "base64_text")]
     #[schemars(with = "String")]
     pub data: Vec<u8>,
-    /// When it was written.
+    /// Time at which the output was written.
     #[schemars(with = "crate::time::Time")]
     pub time: Timestamp,
 }
 
-/// The result of a check of the Dockerfile.
+/// A Dockerfile lint warning.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Warning {
-    /// The step that made the check.
+    /// Digest of the step that ran the check.
     pub step: Digest,
-    /// The rule and the problem: `StageNameCasing: Stage name 'A' should be lowercase (line 3)`.
+    /// Rule name and summary, such as `StageNameCasing: Stage name 'A' should be lowercase (line 3)`.
     pub short: String,
-    /// What the rule requires.
+    /// Description of the rule.
     pub detail: String,
-    /// Address of the rule's documentation.
+    /// URL of the rule's documentation.
     pub url: String,
-    /// Name of the file.
+    /// File name of the Dockerfile.
     pub file: String,
-    /// Content of the file. It is not sent as JSON, because whoever reads that has the file.
+    /// Contents of the Dockerfile. Omitted from JSON because the client already has the file.
     #[serde(skip)]
     pub source: Arc<str>,
-    /// First and last line, counted from 1.
+    /// First and last affected line (1-based).
     pub lines: Option<(u32, u32)>,
 }
 
-/// A message about a build.
+/// A build progress event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "BuildEvent")]
 pub enum Event {
-    /// A step is new, has started or has ended.
+    /// A step was added, started or completed.
     Step(Step),
     /// A transfer has made progress.
     Transfer(Transfer),
-    /// A process wrote something.
+    /// A step's process produced output.
     Output(Output),
-    /// The Dockerfile has a problem.
+    /// A Dockerfile check produced a warning.
     Warning(Warning),
 }
 
-/// The answer to a question about a Dockerfile, which there is in place of an image.
+/// The result of a build request that analyzes the Dockerfile instead of producing an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "BuildReport")]
 pub struct Report {
-    /// The document that BuildKit's front end gives, in JSON. Clients print from it.
+    /// The result as a JSON document in the format of BuildKit's frontend, for clients to render.
     pub json: String,
-    /// The same for people.
+    /// The result in human-readable form.
     pub text: String,
-    /// The exit status of a client that asked: 1 if something was found that is wrong.
+    /// Exit status for the client: 1 if problems were found.
     pub status: u8,
 }
 
-/// Bytes as text in JSON.
+/// Serializes bytes as a base64 string.
 mod base64_text {
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;

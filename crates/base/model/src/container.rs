@@ -1,9 +1,8 @@
-//! The specification of a container, in the one form that an engine understands, and the states of a
-//! container.
+//! Container specs and states in the engine's internal representation.
 //!
-//! Docker's API, a cluster's task and every other client convert their request to a [`Spec`] once, where it
-//! arrives. Texts with a structure (`container:ID`, `8080-8090`, `/a:/b:ro`) are parsed there. Here they are
-//! values.
+//! Docker API requests, cluster tasks and all other inputs are converted to a [`Spec`] once, at the boundary.
+//! Structured strings (`container:ID`, `8080-8090`, `/a:/b:ro`) are parsed during that conversion, so this
+//! module holds typed values.
 
 mod api_types;
 mod device;
@@ -34,22 +33,22 @@ pub enum ContainerStatus {
     /// Created, but never started.
     #[default]
     Created,
-    /// Its process is running.
+    /// The container's process is running.
     Running,
-    /// Frozen.
+    /// The container's processes are frozen.
     Paused,
-    /// Ended, and will be started again.
+    /// Exited and waiting to be restarted.
     Restarting,
     /// Being removed.
     Removing,
-    /// Ended.
+    /// The container's process has exited.
     Exited,
     /// Could not be removed.
     Dead,
 }
 
 impl ContainerStatus {
-    /// The word in Docker's API.
+    /// Returns the state's name in the Docker API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Created => "created",
@@ -63,12 +62,16 @@ impl ContainerStatus {
     }
 }
 
-/// Why a text is not a valid container name.
+/// The error returned for an invalid container name.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("Invalid container name ({0}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed")]
 pub struct InvalidName(String);
 
-/// Checks the name of a container or volume by Docker's rule. A leading `/` is dropped.
+/// Validates a container or volume name by Docker's rules and returns it without a leading `/`.
+///
+/// # Errors
+///
+/// Fails unless the name is 2 to 255 bytes long and matches `[a-zA-Z0-9][a-zA-Z0-9_.-]+`.
 pub fn check_name(name: &str) -> Result<&str, InvalidName> {
     let bare = name.strip_prefix('/').unwrap_or(name);
     let mut bytes = bare.bytes();

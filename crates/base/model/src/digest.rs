@@ -1,5 +1,4 @@
-//! Digests: the SHA-256 of some content, which identifies it. The id of an image is the digest of its
-//! configuration.
+//! SHA-256 content digests and image IDs. An image ID is the digest of the image's configuration.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,10 +6,10 @@ use sha2::Digest as _;
 use std::fmt;
 use std::str::FromStr;
 
-/// Why a text is not a valid digest.
+/// The error returned when a digest cannot be parsed.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum InvalidDigest {
-    /// The prefix `algorithm:` is missing.
+    /// The string is not of the form `sha256:<64 lowercase hex digits>`.
     #[error("invalid digest {0:?}: expected sha256: and 64 lower-case hex digits")]
     Format(String),
     /// The algorithm is valid in the OCI grammar, but not supported here.
@@ -25,22 +24,27 @@ pub enum InvalidDigest {
 pub struct Digest([u8; 32]);
 
 impl Digest {
-    /// The digest of these bytes.
+    /// Computes the digest of `content`.
     pub fn from_content(content: &[u8]) -> Digest {
         Digest(sha2::Sha256::digest(content).into())
     }
 
-    /// Uses a hash that was computed elsewhere.
+    /// Wraps a precomputed SHA-256 hash.
     pub const fn from_bytes(bytes: [u8; 32]) -> Digest {
         Digest(bytes)
     }
 
-    /// The 32 bytes of the hash.
+    /// Returns the raw hash.
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
     /// Parses `sha256:` and exactly 64 lower-case hex digits.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidDigest::Algorithm`] for any other well-formed algorithm name, and
+    /// [`InvalidDigest::Format`] for malformed input.
     pub fn parse(text: &str) -> Result<Digest, InvalidDigest> {
         let Some((algorithm, hex)) = text.split_once(':') else {
             return Err(InvalidDigest::Format(excerpt(text)));
@@ -71,13 +75,13 @@ impl Digest {
         Some(Digest(bytes))
     }
 
-    /// The 64 hex digits without the algorithm.
+    /// Returns the 64 hex digits without the algorithm prefix.
     pub fn hex(&self) -> String {
         let digit = |value: u8| char::from_digit(u32::from(value), 16).unwrap_or('0');
         self.0.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
     }
 
-    /// The first twelve hex digits, as the command line shows them.
+    /// Returns the first 12 hex digits, as shown by the CLI.
     pub fn short(&self) -> String {
         let mut hex = self.hex();
         hex.truncate(12);
@@ -93,7 +97,7 @@ fn nibble(digit: u8) -> Option<u8> {
     }
 }
 
-/// Shortens a malicious text for the error message.
+/// Truncates untrusted input for use in an error message.
 fn excerpt(text: &str) -> String {
     text.chars().take(100).collect()
 }
@@ -131,33 +135,37 @@ impl From<Digest> for String {
     }
 }
 
-/// An image's id: the digest of its configuration document.
+/// An image ID: the digest of the image's configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ImageId(Digest);
 
 impl ImageId {
-    /// The image whose configuration has this digest.
+    /// Creates an image ID from a configuration digest.
     pub const fn new(config: Digest) -> ImageId {
         ImageId(config)
     }
 
-    /// The digest of the configuration.
+    /// Returns the configuration digest.
     pub const fn digest(&self) -> Digest {
         self.0
     }
 
     /// Parses `sha256:<64 hex digits>`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `text` is malformed or uses an algorithm other than SHA-256.
     pub fn parse(text: &str) -> Result<ImageId, InvalidDigest> {
         Digest::parse(text).map(ImageId)
     }
 
-    /// The 64 hex digits without the algorithm.
+    /// Returns the 64 hex digits without the algorithm prefix.
     pub fn hex(&self) -> String {
         self.0.hex()
     }
 
-    /// The first twelve hex digits, as the command line shows them.
+    /// Returns the first 12 hex digits, as shown by the CLI.
     pub fn short(&self) -> String {
         self.0.short()
     }

@@ -1,18 +1,22 @@
-//! Durations in the formats of Go and Docker: nanoseconds in JSON, `1h2m3.5s` in text.
+//! Go and Docker duration formats: nanoseconds in JSON, and strings such as `1h2m3.5s`.
 
 use std::time::Duration;
 
-/// Converts nanoseconds from the API. Negative numbers count as zero.
+/// Converts an API value in nanoseconds to a duration, clamping negative values to zero.
 pub fn nanos(value: i64) -> Duration {
     Duration::from_nanos(u64::try_from(value).unwrap_or(0))
 }
 
-/// Why a text is not a valid duration.
+/// The error returned when a duration cannot be parsed.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 #[error("invalid duration {0:?}: expected numbers with units, for example 1m30s")]
 pub struct InvalidDuration(String);
 
-/// Parses Go's duration syntax: `300ms`, `1.5h`, `1m30s`; `0` needs no unit. Negative durations are refused.
+/// Parses a Go duration, such as `300ms`, `1.5h` or `1m30s`. `0` needs no unit.
+///
+/// # Errors
+///
+/// Fails if the duration is empty, malformed, negative or too large, or if a unit is missing or unknown.
 pub fn parse(text: &str) -> Result<Duration, InvalidDuration> {
     let bad = || InvalidDuration(text.to_owned());
     if text == "0" {
@@ -43,7 +47,7 @@ pub fn parse(text: &str) -> Result<Duration, InvalidDuration> {
     Duration::try_from_secs_f64(total).map_err(|_| bad())
 }
 
-/// Prints a duration like Go: `1m30s`, `1.5s`, `300ms`, `0s`.
+/// Formats a duration as Go does: `1m30s`, `1.5s`, `300ms`, `0s`.
 pub fn format(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     if nanos == 0 {
@@ -67,7 +71,7 @@ pub fn format(duration: Duration) -> String {
     }
 }
 
-/// For fields with `#[serde(with = "duration::text")]`.
+/// Serde adapter for Go duration strings. Use with `#[serde(with = "duration::text")]`.
 pub(crate) mod text {
     use serde::{Deserialize, Deserializer, Serializer};
     use std::time::Duration;
@@ -90,7 +94,7 @@ fn trimmed(value: u128, unit: u128) -> String {
     format!("{whole}.{}", format!("{part:0digits$}").trim_end_matches('0'))
 }
 
-/// Prints an age like `docker ps`: `About a minute`, `3 hours`, `2 weeks`.
+/// Formats an age as `docker ps` does: `About a minute`, `3 hours`, `2 weeks`.
 pub fn human(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let (minutes, hours) = (seconds / 60, (seconds + 1800) / 3600);

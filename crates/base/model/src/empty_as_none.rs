@@ -1,7 +1,7 @@
-//! Optional values that Docker's JSON writes as an empty text when they are missing.
+//! Serde adapter for optional values that the Docker API encodes as an empty string when unset.
 //!
-//! This is for fields with `#[serde(with = "empty_as_none")]`. A missing value is not the same as an explicit
-//! default, because managers of two releases must find the same objects equal.
+//! Use with `#[serde(with = "empty_as_none")]`. An unset value stays distinct from an explicit default,
+//! because managers running different releases must agree on whether two objects are equal.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{Deserializer, Visitor};
@@ -11,7 +11,11 @@ use std::fmt::{self, Display};
 use std::marker::PhantomData;
 use std::str::FromStr;
 
-/// Writes the value as text, and `None` as the empty text.
+/// Serializes the value as a string, and `None` as an empty string.
+///
+/// # Errors
+///
+/// Propagates errors from the serializer.
 pub fn serialize<T: Display, S: Serializer>(value: &Option<T>, to: S) -> Result<S::Ok, S::Error> {
     match value {
         Some(value) => to.collect_str(value),
@@ -19,7 +23,11 @@ pub fn serialize<T: Display, S: Serializer>(value: &Option<T>, to: S) -> Result<
     }
 }
 
-/// Reads the empty text and `null` as `None`.
+/// Deserializes a string, mapping an empty string and `null` to `None`.
+///
+/// # Errors
+///
+/// Fails if the input is neither a string nor `null`, or does not parse as a `T`.
 pub fn deserialize<'de, T, D>(from: D) -> Result<Option<T>, D::Error>
 where
     T: FromStr<Err: Display>,
@@ -54,7 +62,7 @@ impl<'de, T: FromStr<Err: Display>> Visitor<'de> for Reader<T> {
     }
 }
 
-/// The JSON Schema of such a field.
+/// JSON Schema for a field that holds either a `T` or an empty string.
 pub(crate) struct OrEmpty<T>(PhantomData<T>);
 
 impl<T: JsonSchema> JsonSchema for OrEmpty<T> {

@@ -1,4 +1,4 @@
-//! A container's endpoint in a network: the request for it, and the actual one while the container runs.
+//! Container network endpoints: requested settings and runtime state.
 
 use crate::container::Link;
 use crate::id::{EndpointId, NetworkId};
@@ -11,43 +11,43 @@ use std::net::IpAddr;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EndpointSpec {
-    /// Requested addresses, at most one in each family.
+    /// Requested addresses, at most one per IP family.
     pub addresses: Vec<IpAddr>,
     /// Additional link-local addresses.
     pub link_local: Vec<IpAddr>,
     /// Requested MAC address.
     pub mac: Option<String>,
-    /// Names by which others find it in the network.
+    /// Additional DNS names for the container on this network.
     pub aliases: Vec<String>,
-    /// Names that only this container uses for others in the network.
+    /// Aliases for other containers on the network, visible only to this container.
     pub links: Vec<Link>,
-    /// Options of the network's driver.
+    /// Network driver options.
     pub options: BTreeMap<String, String>,
-    /// The network with the highest priority gives the default gateway.
+    /// Gateway priority. The network with the highest priority provides the default gateway.
     pub priority: i64,
 }
 
 /// A container's endpoint in a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
-    /// Endpoint id (64 hex digits).
+    /// Endpoint ID (64 hex digits).
     pub id: EndpointId,
-    /// Id of the network.
+    /// Network ID.
     pub network_id: NetworkId,
     /// Name of the network.
     pub network_name: String,
     /// Interface inside the sandbox: `eth0`, `eth1`, …
     pub interface: String,
-    /// Addresses, one in each family of the network, IPv4 first.
+    /// One address for each of the network's IP families, IPv4 first.
     pub addresses: Vec<EndpointAddress>,
     /// MAC address.
     pub mac: String,
-    /// DNS names for its addresses.
+    /// DNS names that resolve to this endpoint.
     pub names: Vec<String>,
     /// DNS names for other containers that only this container can look up.
     #[serde(default)]
     pub links: BTreeMap<String, String>,
-    /// The requested priority.
+    /// Requested gateway priority.
     pub priority: i64,
 }
 
@@ -56,39 +56,40 @@ pub struct Endpoint {
 pub struct EndpointAddress {
     /// The address, with the prefix length of the network.
     pub ip: Subnet,
-    /// The network's gateway in the same family, if it leads outside. The unspecified address means that
-    /// packets need no gateway on this link.
+    /// Gateway for this IP family, if the network has external connectivity. The unspecified address denotes
+    /// an on-link route.
     pub gateway: Option<IpAddr>,
 }
 
 impl Endpoint {
-    /// The address in a family.
+    /// Returns the endpoint's address in `family`.
     pub fn address(&self, family: IpFamily) -> Option<EndpointAddress> {
         self.addresses.iter().find(|address| address.ip.family() == family).copied()
     }
 
-    /// The addresses without prefixes and gateways.
+    /// Returns the endpoint's bare IP addresses.
     pub fn ips(&self) -> impl Iterator<Item = IpAddr> {
         self.addresses.iter().map(|address| address.ip.address())
     }
 
-    /// The gateway in a family, if the network has one that leads outside.
+    /// Returns the gateway for `family`, if the network has external connectivity.
     pub fn gateway(&self, family: IpFamily) -> Option<IpAddr> {
         self.address(family)?.gateway
     }
 }
 
-/// The networks of a container, by name. Most have one, and a map keeps room for eleven values, so these are boxed.
+/// A container's network attachments, keyed by network name. The values are boxed because a `BTreeMap` node
+/// allocates space for 11 values, while most containers have only one.
 pub type Memberships = BTreeMap<String, Box<Membership>>;
 
-/// The membership of a container in a network, whether it runs or not.
+/// A container's attachment to a network. It persists while the container is stopped.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Membership {
-    /// Id of the network; empty while only the cluster knows it.
+    /// Network ID. Empty while the network exists only in the cluster state.
     pub network_id: NetworkId,
     /// The container's settings for the network.
     pub wanted: EndpointSpec,
-    /// The actual endpoint, while the container runs.
+    /// The allocated endpoint, or `None` if the container is not running.
     pub endpoint: Option<Endpoint>,
 }

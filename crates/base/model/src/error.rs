@@ -1,11 +1,11 @@
-//! The format of error messages in logs, on the command line and in the API.
+//! Error formatting for logs, the CLI and the API.
 
 use std::error::Error;
 
-/// The message of an error and those of its causes, joined by `: `.
+/// Formats an error and its sources, joined by `: `.
 ///
-/// If the text already ends with a cause, it is not repeated, because some errors include theirs. Errors of
-/// the system have the words of strerror(3); see [`plain`].
+/// A source is skipped if the message already ends with it, because some errors embed their source. OS errors
+/// use the wording of strerror(3); see [`plain`].
 pub fn chain(error: &dyn Error) -> String {
     let mut text = plain(error.to_string());
     let mut next = error.source();
@@ -20,13 +20,14 @@ pub fn chain(error: &dyn Error) -> String {
     text
 }
 
-/// The number of the system's error (errno(3)) among an error and its causes.
+/// Returns the first errno(3) value in an error's source chain.
 pub fn errno(error: &(dyn Error + 'static)) -> Option<i32> {
     let mut causes = std::iter::successors(Some(error), |&error| error.source());
     causes.find_map(|cause| cause.downcast_ref::<std::io::Error>()?.raw_os_error())
 }
 
-/// Removes the numbers that Rust adds to system errors, such as `… (os error 2)`. Users search for the words.
+/// Strips the `(os error 2)` suffixes that Rust appends to OS errors. Users search for the message, not the
+/// number.
 pub fn plain(text: String) -> String {
     const OS_ERROR_PREFIX: &str = " (os error ";
     if !text.contains(OS_ERROR_PREFIX) {

@@ -1,8 +1,9 @@
-//! Faults on purpose (docs/game-day.md).
+//! Fault injection (docs/game-day.md).
 //!
-//! A *fault* is a policy: what to do, to whom, when, and within which budget. Users write it as [`Settings`], which are the same on the
-//! command line, in files and in the API. An *injection* is one fault's effect on one container or node, for a limited time. The *record* says
-//! what was done, and what happened meanwhile.
+//! A *fault* is a policy that consists of an effect, targets, a schedule and a budget. Users write it as
+//! [`Settings`], which are identical in the CLI, in files and in the API. An *injection* applies a fault's
+//! effect to one container or node for a limited time. The *record* logs the injections and the events
+//! observed during them.
 
 mod effect;
 mod injection;
@@ -25,27 +26,31 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Containers, services and nodes with this label are never chosen.
+/// Label that exempts a container, service or node from fault injection.
 pub const EXEMPT_LABEL: &str = "gantry.fault.exempt";
-/// The label of faults that a Compose file has made, with the name of its project.
+/// Label on faults created from a Compose file. Its value is the project name.
 pub const APPLICATION_LABEL: &str = "gantry.fault.application";
-/// The longest name.
+/// Maximum length of a fault name.
 pub const MAX_NAME_LEN: usize = 50;
 
-/// A fault as users give it.
+/// The user-supplied definition of a fault.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
 pub struct FaultSpec {
     /// Unique name.
     pub name: String,
-    /// Labels.
+    /// User-defined key-value metadata.
     pub labels: BTreeMap<String, String>,
-    /// What it does.
+    /// Settings that define the effect, targets and schedule.
     pub settings: Settings,
 }
 
 impl FaultSpec {
-    /// Checks the name, and reads the settings.
+    /// Validates the name and parses the settings into a policy.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name is invalid or [`Policy::from_settings`] rejects the settings.
     pub fn policy(&self) -> Result<Policy, InvalidFault> {
         crate::names::check_short_name(&self.name, MAX_NAME_LEN)
             .map_err(|reason| InvalidFault::new("name", reason))?;
@@ -54,61 +59,61 @@ impl FaultSpec {
 }
 
 string_enum! {
-    /// How far a fault has come.
-    FaultState, "state of a fault":
-    /// Its first round is yet to come.
+    /// The lifecycle state of a fault.
+    FaultState, "fault state":
+    /// The first round has not started.
     Waiting = "waiting",
-    /// It is in a round, or between two.
+    /// A round is in progress, or the fault is between rounds.
     Running = "running",
-    /// Its last round is over, and it watches the services come back.
+    /// The last round has finished, and the services' recovery is being monitored.
     Recovering = "recovering",
-    /// It has reached its end.
+    /// The fault ran to completion.
     Done = "done",
-    /// Somebody has stopped it.
+    /// The fault was stopped by a user.
     Stopped = "stopped",
 }
 
 impl FaultState {
-    /// Whether nothing more will happen.
+    /// Returns whether the state is terminal.
     pub fn is_over(self) -> bool {
         matches!(self, Self::Done | Self::Stopped)
     }
 }
 
-#[expect(clippy::derivable_impls, reason = "the macro of words derives nothing for one variant")]
+#[expect(clippy::derivable_impls, reason = "`string_enum!` cannot mark a default variant")]
 impl Default for FaultState {
     fn default() -> Self {
         Self::Waiting
     }
 }
 
-/// A fault as the API shows it.
+/// A fault, as returned by the API.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Fault {
-    /// Id.
+    /// Fault ID.
     #[serde(rename = "ID")]
     pub id: ResourceId,
-    /// What was asked for.
+    /// User-supplied definition.
     pub spec: FaultSpec,
-    /// Its schedule counts from here.
+    /// Creation time, from which the schedule is measured.
     #[schemars(with = "crate::time::Time")]
     pub created_at: Timestamp,
-    /// When it ends or has ended.
+    /// Scheduled or actual end time.
     #[schemars(with = "crate::time::Time")]
     pub ends_at: Timestamp,
-    /// How far it has come.
+    /// Current lifecycle state.
     pub state: FaultState,
 }
 
-/// What a command has done.
+/// The result of a fault command.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 #[schemars(rename = "FaultOutcome")]
 pub struct Outcome {
-    /// The names of the faults.
+    /// Names of the affected faults.
     pub faults: Vec<String>,
-    /// What the user should know.
+    /// Warnings to show to the user.
     pub warnings: Vec<String>,
 }
 

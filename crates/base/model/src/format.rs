@@ -1,49 +1,58 @@
-//! The format of a saved file: a number in the file that says how to read the rest.
+//! Format versions of persisted files.
 //!
-//! A program reads all formats up to its own. It refuses newer ones with a clear error, before it changes
-//! anything. If you change a file's layout, raise its number, keep a reader for the older ones, and leave the
-//! fixture of the previous release (`tests/release`) as it is.
+//! Each release reads every format version up to its own, and rejects newer versions before modifying
+//! anything. When you change a file's layout, increment its version, keep a reader for the older versions,
+//! and leave the previous release's fixture (`tests/release`) unchanged.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// A file was written by a newer program.
+/// The error returned for a file written by a newer release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("format {found} is newer than this program, which reads up to {known}")]
+#[error("format {found} is newer than this release supports (up to {known})")]
 pub struct NewerFormatError {
-    /// The format of the file.
+    /// Format version of the file.
     pub found: u32,
-    /// The newest format that this program knows.
+    /// Highest format version that this release supports.
     pub known: u32,
 }
 
-/// Why a saved file can't be read.
+/// The error returned when a persisted file cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
-    /// A newer program wrote it.
+    /// The file was written by a newer release.
     #[error(transparent)]
     Newer(#[from] NewerFormatError),
-    /// It is damaged.
+    /// The file is corrupt.
     #[error(transparent)]
     Damaged(#[from] serde_json::Error),
 }
 
-/// The beginning of every format.
+/// The header common to all format versions.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct FormatHeader {
-    /// The format.
+    /// Format version.
     pub format: u32,
 }
 
 impl FormatHeader {
-    /// Refuses a format that is newer than `known`.
+    /// Checks that the format version is supported.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the version is greater than `known`.
     pub fn check(&self, known: u32) -> Result<(), NewerFormatError> {
         if self.format > known { Err(NewerFormatError { found: self.format, known }) } else { Ok(()) }
     }
 }
 
-/// Reads JSON with a format up to `known`. The number is read on its own first, because the rest of a newer
-/// format may look different.
+/// Deserializes a versioned JSON file. The version is read first, because a newer format may have a different
+/// structure.
+///
+/// # Errors
+///
+/// Returns [`FormatError::Newer`] if the version is greater than `known`, and [`FormatError::Damaged`] if the
+/// JSON is invalid.
 pub fn read<T: DeserializeOwned>(bytes: &[u8], known: u32) -> Result<T, FormatError> {
     serde_json::from_slice::<FormatHeader>(bytes)?.check(known)?;
     Ok(serde_json::from_slice(bytes)?)

@@ -1,8 +1,8 @@
-//! Functions: services whose image has a program that reads a request and writes an answer. Each call gets a container of
-//! its own.
+//! Functions: services whose executable reads one request and writes one response. Each call runs in its own
+//! container.
 //!
-//! A task of a function has a container without the program, the host. It holds the network, and the socket to which calls
-//! come. So nobody is refused while the node's daemon restarts.
+//! A function's task is a *host* container that does not run the executable. It holds the network namespace
+//! and the listening socket, so no connections are refused while the node's daemon restarts.
 
 use crate::duration;
 use crate::http_ingress::labels_below;
@@ -10,84 +10,88 @@ use crate::service::ServiceSpec;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The label that makes a service a function. Its value is a [`IoFormat`].
+/// Label that turns a service into a function. Its value is an [`IoFormat`].
 pub const LABEL: &str = "gantry.function";
-/// The port at which functions are called.
+/// Port on which functions accept calls.
 pub const PORT: u16 = 80;
-/// The environment variable that makes `gantry-runtime init` listen at a port instead of running a program. It copies its
-/// input to its standard error, and so to the log.
+/// Environment variable that makes `gantry-runtime init` listen on a port instead of running a command. In
+/// this mode, it copies stdin to stderr, and thus to the container log.
 pub const LISTEN_ENV: &str = "GANTRY_LISTEN";
-/// The descriptor of the socket on which it listens.
+/// File descriptor of the host container's listening socket.
 pub const LISTEN_FD: i32 = 3;
-/// The environment variable that makes `gantry-runtime init` read more variables before it runs the program: their length in
-/// four bytes, then `NAME=value` with a zero byte after each.
+/// Environment variable that makes `gantry-runtime init` read additional variables before it runs the
+/// command. They are encoded as a four-byte length followed by NUL-terminated `NAME=value` entries.
 pub const AWAIT_ENV: &str = "GANTRY_AWAIT";
-/// The longest text of such variables.
+/// Maximum total size in bytes of the variables sent in [`AWAIT_ENV`] mode.
 pub const MAX_ENV_BYTES: usize = 1 << 20;
 
-/// How long a call may take.
+/// Default timeout per call.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
-/// How many calls a task answers at the same time.
+/// Default number of concurrent calls per task.
 const DEFAULT_CONCURRENCY: usize = 16;
-/// The most that can be asked for.
+/// Upper bound for the `at-once` and `warm` settings.
 const MAX_COUNT: usize = 1000;
 
-/// How a request becomes input, and output an answer.
+/// The mapping between HTTP messages and a function's input and output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IoFormat {
-    /// The body of the request is the input, the output is the body of the answer.
+    /// The request body is sent to stdin, and stdout becomes the response body.
     Stdio,
     /// The Common Gateway Interface (RFC 3875).
     Cgi,
 }
 
-/// What the labels of a service say about its function.
+/// Function settings parsed from a service's labels.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Function {
-    /// The form.
+    /// Input and output format.
     pub form: IoFormat,
-    /// How long a call may take.
+    /// Timeout per call.
     pub timeout: Duration,
-    /// How many calls a task answers at the same time. Others wait.
+    /// Maximum number of concurrent calls per task. Additional calls are queued.
     pub at_once: usize,
-    /// How many containers wait for calls, already started.
+    /// Number of prestarted containers kept ready for calls.
     pub warm: usize,
 }
 
-/// Why the labels of a function are invalid.
+/// The error returned for invalid function labels.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidFunction {
     /// The label with this key is set without [`LABEL`].
-    #[error("label {0} needs the label {LABEL}")]
+    #[error("label {0} requires the label {LABEL}")]
     MissingLabel(String),
     /// This value is not an [`IoFormat`].
     #[error("label {LABEL}: {0:?} is neither stdio nor cgi")]
     Format(String),
     /// This timeout is not a positive duration.
-    #[error("label {LABEL}.timeout: {0:?} is no duration such as 30s")]
+    #[error("label {LABEL}.timeout: {0:?} is not a positive duration such as 30s")]
     Timeout(String),
     /// A value is not a number in the allowed range.
-    #[error("label {LABEL}.{name}: {value:?} is no number from {least} to {MAX_COUNT}")]
+    #[error("label {LABEL}.{name}: {value:?} is not a number from {least} to {MAX_COUNT}")]
     Count {
         /// The name of the setting.
         name: String,
-        /// Its value.
+        /// The rejected value.
         value: String,
-        /// The minimum.
+        /// The minimum allowed value.
         least: usize,
     },
-    /// No setting has this name.
-    #[error("label {LABEL}.{0} is not known: there are timeout, at-once, warm")]
+    /// The setting name is unknown.
+    #[error("unknown label {LABEL}.{0}: expected timeout, at-once or warm")]
     UnknownSetting(String),
 }
 
-/// Whether a label is about functions.
+/// Returns whether `key` is a function label.
 pub fn is_label(key: &str) -> bool {
     key.strip_prefix(LABEL).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
 impl Function {
-    /// Reads the labels; `None` if the service is no function.
+    /// Parses function settings from labels. Returns `None` if the service is not a function.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a function label is unknown, has an invalid value, or is set without [`LABEL`].
     pub fn from_labels(labels: &BTreeMap<String, String>) -> Result<Option<Self>, InvalidFunction> {
         let Some(form) = labels.get(LABEL) else {
             let below = labels.keys().find(|key| is_label(key));
@@ -124,7 +128,11 @@ impl Function {
         Ok(Some(function))
     }
 
-    /// Reads the labels of a specification.
+    /// Parses function settings from a spec's service and container labels.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`Self::from_labels`] rejects the labels.
     pub fn from_spec(spec: &ServiceSpec) -> Result<Option<Self>, InvalidFunction> {
         Self::from_labels(&labels_below(spec, &[LABEL]))
     }
@@ -156,9 +164,9 @@ mod tests {
         assert_eq!(cgi, Ok(Some(expected)));
         for (labels, what) in [
             (&[("gantry.function", "wsgi")][..], "stdio"),
-            (&[("gantry.function.warm", "2")], "needs"),
+            (&[("gantry.function.warm", "2")], "requires"),
             (&[("gantry.function", "cgi"), ("gantry.function.at-once", "0")], "from 1"),
-            (&[("gantry.function", "cgi"), ("gantry.function.hot", "1")], "not known"),
+            (&[("gantry.function", "cgi"), ("gantry.function.hot", "1")], "unknown label"),
         ] {
             assert!(of(labels).is_err_and(|reason| reason.to_string().contains(what)), "{labels:?}");
         }

@@ -4,26 +4,26 @@ use crate::is_zero;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A generic resource, which is described only by its name.
+/// A user-defined resource, either named or counted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct GenericResource {
-    /// One particular resource of a kind.
+    /// An individually named resource.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub named_resource_spec: Option<NamedResource>,
-    /// A number of equal resources.
+    /// A quantity of interchangeable resources.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub discrete_resource_spec: Option<DiscreteResource>,
 }
 
 impl GenericResource {
-    /// One particular resource.
+    /// Creates a named resource.
     pub fn named(kind: &str, name: &str) -> Self {
         let named = NamedResource { kind: kind.to_owned(), value: name.to_owned() };
         Self { named_resource_spec: Some(named), discrete_resource_spec: None }
     }
 
-    /// A number of equal resources.
+    /// Creates a quantity of interchangeable resources.
     pub fn discrete(kind: &str, count: i64) -> Self {
         let discrete = DiscreteResource { kind: kind.to_owned(), value: count };
         Self { named_resource_spec: None, discrete_resource_spec: Some(discrete) }
@@ -39,18 +39,18 @@ impl GenericResource {
         }
     }
 
-    /// Its kind.
+    /// Returns the resource kind.
     pub fn kind(&self) -> &str {
         let discrete = || self.discrete_resource_spec.as_ref().map_or("", |discrete| &discrete.kind);
         self.named_resource_spec.as_ref().map_or_else(discrete, |named| &named.kind)
     }
 
-    /// Its name, if it has one.
+    /// Returns the name, or `None` for a discrete resource.
     pub fn name(&self) -> Option<&str> {
         self.named_resource_spec.as_ref().map(|named| named.value.as_str())
     }
 
-    /// How many it stands for.
+    /// Returns the quantity, which is 1 for a named resource.
     pub fn count(&self) -> i64 {
         match (&self.named_resource_spec, &self.discrete_resource_spec) {
             (Some(_), _) => 1,
@@ -58,7 +58,7 @@ impl GenericResource {
         }
     }
 
-    /// Its name, or else its number.
+    /// Returns the name of a named resource or the quantity of a discrete one.
     pub fn value(&self) -> String {
         self.name().map_or_else(|| self.count().to_string(), str::to_owned)
     }
@@ -68,22 +68,22 @@ impl GenericResource {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NamedResource {
-    /// Its kind: `gpu`.
+    /// Resource kind, such as `gpu`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub kind: String,
-    /// Its name: `uuid1`.
+    /// Resource name, such as `uuid1`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub value: String,
 }
 
-/// A number of equal generic resources.
+/// A quantity of interchangeable generic resources.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DiscreteResource {
-    /// Their kind: `ssd`.
+    /// Resource kind, such as `ssd`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub kind: String,
-    /// Their number.
+    /// Number of units.
     #[serde(skip_serializing_if = "is_zero")]
     pub value: i64,
 }

@@ -1,7 +1,8 @@
-//! Hand-over: what the next task of a slot gets from the one before (docs/handover.md). That is listening sockets, the
-//! program's state, or both.
+//! Handover of listening sockets and application state from a task to its successor in the same slot
+//! (docs/handover.md).
 //!
-//! People write labels. The managers read them into the template of the tasks, so a change of them is an update.
+//! Handover is configured with labels. Managers parse them into the task template, so changing them triggers
+//! a service update.
 
 use crate::container::{ListeningSocket, Port};
 use crate::duration;
@@ -11,61 +12,67 @@ pub use crate::service::{Handover, HandoverTrigger, Transfer};
 use crate::service::{InvalidTrigger, ServiceSpec};
 use std::collections::BTreeMap;
 
-/// The label with the listening sockets: `8080`, or `web=8080,game=7777/udp`.
+/// Label that lists the listening sockets, such as `8080` or `web=8080,game=7777/udp`.
 pub const SOCKETS_LABEL: &str = "gantry.sockets";
-/// The label that says how a program is asked for its state. Its value is an [`HandoverTrigger`].
+/// Label that specifies how the application's state is requested. Its value is a [`HandoverTrigger`].
 pub const LABEL: &str = "gantry.handover";
 
-/// The most sockets of a service.
+/// Maximum number of sockets per service.
 const MAX_SOCKETS: usize = 32;
-/// The longest name of a socket (sd_listen_fds(3)).
+/// Maximum length of a socket name (sd_listen_fds(3)).
 const MAX_SOCKET_NAME_LEN: usize = 255;
 const SECOND: i64 = 1_000_000_000;
 
-/// Why the handover labels of a service are invalid.
+/// The error returned for invalid handover labels.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidHandover {
     /// This entry of the socket list does not parse.
-    #[error("label {SOCKETS_LABEL}: {0:?} is no socket such as 8080 or game=7777/udp")]
+    #[error("label {SOCKETS_LABEL}: invalid socket {0:?}: expected a value such as 8080 or game=7777/udp")]
     Socket(String),
     /// This socket name is invalid.
     #[error(
-        "label {SOCKETS_LABEL}: {0:?} is no name: it has 1 to {MAX_SOCKET_NAME_LEN} characters, and no colon or space"
+        "label {SOCKETS_LABEL}: invalid socket name {0:?}: expected 1 to {MAX_SOCKET_NAME_LEN} characters \
+         without colons or spaces"
     )]
     SocketName(String),
     /// Two sockets have this port.
-    #[error("label {SOCKETS_LABEL}: port {0} is named twice")]
+    #[error("label {SOCKETS_LABEL}: port {0} is listed twice")]
     DuplicatePort(Port),
     /// The socket list is too long.
-    #[error("label {SOCKETS_LABEL}: a service has {MAX_SOCKETS} sockets at most")]
+    #[error("label {SOCKETS_LABEL}: at most {MAX_SOCKETS} sockets are allowed")]
     TooManySockets,
     /// The setting with this name is given without [`LABEL`].
-    #[error("label {LABEL}.{0} needs the label {LABEL}")]
+    #[error("label {LABEL}.{0} requires the label {LABEL}")]
     MissingLabel(String),
     /// The value of [`LABEL`] does not parse.
     #[error("label {LABEL}: {0}")]
     Trigger(InvalidTrigger),
-    /// No setting has this name.
-    #[error("label {LABEL}.{0} is not known: there are start and timeout")]
+    /// The setting name is unknown.
+    #[error("unknown label {LABEL}.{0}: expected start or timeout")]
     UnknownSetting(String),
     /// A timeout is not a positive duration.
-    #[error("label {LABEL}.{name}: {value:?} is no duration such as 30s")]
+    #[error("label {LABEL}.{name}: {value:?} is not a positive duration such as 30s")]
     Timeout {
         /// The name of the setting.
         name: String,
-        /// Its value.
+        /// The rejected value.
         value: String,
     },
 }
 
-/// Whether a label is about hand-overs.
+/// Returns whether `key` is a handover label.
 pub fn is_label(key: &str) -> bool {
     key == SOCKETS_LABEL
         || key.strip_prefix(LABEL).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
 impl Handover {
-    /// Reads the labels of a specification.
+    /// Parses handover settings from a spec's service and container labels.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the socket list is malformed, too long or repeats a port, or if a handover label is unknown,
+    /// has an invalid value, or is set without [`LABEL`].
     pub fn from_spec(spec: &ServiceSpec) -> Result<Self, InvalidHandover> {
         let labels = labels_below(spec, &[SOCKETS_LABEL, LABEL]);
         let sockets = labels.get(SOCKETS_LABEL).map(|text| sockets(text)).transpose()?;
@@ -150,15 +157,15 @@ mod tests {
     fn wrong_labels_are_refused_with_the_reason() {
         let many = (1..=33).map(|port| port.to_string()).collect::<Vec<_>>().join(",");
         for (labels, what) in [
-            (&[(SOCKETS_LABEL, "")][..], "no socket"),
-            (&[(SOCKETS_LABEL, "80/sctp")], "no socket"),
+            (&[(SOCKETS_LABEL, "")][..], "invalid socket \""),
+            (&[(SOCKETS_LABEL, "80/sctp")], "invalid socket \""),
             (&[(SOCKETS_LABEL, "a=80,b=80/tcp")], "twice"),
-            (&[(SOCKETS_LABEL, "a:b=80")], "no name"),
+            (&[(SOCKETS_LABEL, "a:b=80")], "invalid socket name"),
             (&[(SOCKETS_LABEL, &many)], "at most"),
-            (&[(LABEL, "SIGKILL")], "neither"),
-            (&[("gantry.handover.start", "1s")], "needs"),
-            (&[(LABEL, "HUP"), ("gantry.handover.timeout", "0s")], "no duration"),
-            (&[(LABEL, "HUP"), ("gantry.handover.wait", "1s")], "not known"),
+            (&[(LABEL, "SIGKILL")], "invalid trigger"),
+            (&[("gantry.handover.start", "1s")], "requires"),
+            (&[(LABEL, "HUP"), ("gantry.handover.timeout", "0s")], "not a positive duration"),
+            (&[(LABEL, "HUP"), ("gantry.handover.wait", "1s")], "unknown label"),
         ] {
             assert!(from_labels(labels).is_err_and(|reason| reason.to_string().contains(what)), "{labels:?}");
         }

@@ -1,5 +1,5 @@
-//! The front door: services that people reach by a host name. Each node has a router that leads requests to their
-//! tasks, as the labels of the service say.
+//! HTTP ingress: services exposed by hostname. A reverse proxy on each node routes requests to tasks
+//! according to the service's labels.
 
 use crate::id::{NodeId, ServiceId, TaskId};
 use crate::list::Keyed;
@@ -8,75 +8,78 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// What the labels that routers read begin with. Those of Traefik are understood, too.
+/// Prefixes of routing labels. Traefik's labels are also supported.
 const PREFIXES: [&str; 2] = ["gantry.http.", "traefik."];
 
-/// What the labels of the scaler begin with.
+/// Prefix of autoscaler labels.
 pub const SCALE_PREFIX: &str = "gantry.scale.";
 
-/// The label of a secret with a certificate and its key, in PEM form. Its value is ignored, because the certificate
-/// names its hosts.
+/// Label that marks a secret as a PEM certificate and key. Its value is ignored, because the certificate
+/// lists its own hostnames.
 pub const CERTIFICATE_LABEL: &str = "gantry.http.certificate";
 
-/// The label of a secret that was got from an ACME server. Its value is the server's address.
+/// Label on secrets obtained through ACME. Its value is the ACME server's address.
 pub const ACME_LABEL: &str = "gantry.http.acme";
 
-/// The label of a config with the answer to an ACME server. Its value is the token that the server asks for.
+/// Label on configs that hold an ACME challenge response. Its value is the challenge token.
 pub const CHALLENGE_LABEL: &str = "gantry.http.challenge";
 
-/// The label of the same config with the host that is proved.
+/// Label on ACME challenge configs. Its value is the hostname being validated.
 pub const CHALLENGE_HOST_LABEL: &str = "gantry.http.challenge-host";
 
-/// A service that gets requests from the routers.
+/// A service that receives requests from the reverse proxies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpIngressService {
-    /// Its id.
+    /// Service ID.
     pub id: ServiceId,
-    /// Its name.
+    /// Service name.
     pub name: String,
-    /// The labels that routers read.
+    /// Routing labels.
     pub labels: BTreeMap<String, String>,
-    /// The TCP ports at which its containers are said to listen.
+    /// Declared TCP ports of the service's containers.
     #[serde(default)]
     pub ports: Vec<u16>,
-    /// Whether the scaler wants to know how many requests come.
+    /// Whether the autoscaler needs request metrics for the service.
     #[serde(default)]
     pub is_scaled: bool,
-    /// Whether connections to its addresses and ports come to the router while it has no task.
+    /// Whether connections to the service's addresses and ports are redirected to the reverse proxy while it
+    /// has no tasks.
     #[serde(default)]
     pub wakes: bool,
-    /// Whether it is a function. It learns who has sent a connection that comes through the router.
+    /// Whether the service is a function. Functions receive the client address of proxied connections.
     #[serde(default)]
     pub is_function: bool,
-    /// Its virtual addresses.
+    /// Virtual IP addresses.
     #[serde(default)]
     pub vips: Vec<IpAddr>,
-    /// The TCP ports that it publishes in the routing mesh, each with the port of its containers.
+    /// TCP ports published in the routing mesh, as (published port, container port).
     #[serde(default)]
     pub published: Vec<(u16, u16)>,
-    /// The tasks that accept requests. One that was told to stop is no longer here.
+    /// Tasks that accept requests. Excludes tasks that are shutting down.
     #[serde(default)]
     pub tasks: Vec<HttpIngressTask>,
-    /// Nodes that have died with tasks of it. Requests that are on their way there get no answer.
+    /// Nodes that failed while running the service's tasks. In-flight requests to these nodes will get no
+    /// response.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub dead: BTreeSet<NodeId>,
 }
 
-/// The port if neither labels nor service name one.
+/// Container port used if neither the labels nor the service specify one.
 const DEFAULT_PORT: u16 = 80;
 
 impl HttpIngressService {
-    /// Returns a service with only the name and the route labels of `spec`, which is enough to parse its routes.
+    /// Returns a service with only the name and the route labels of `spec`, which is enough to parse its
+    /// routes.
     pub fn from_labels(spec: &ServiceSpec) -> Self {
         Self { name: spec.name.clone(), labels: labels(spec), ..Self::default() }
     }
 
-    /// The port of its containers, if the labels ask for this one.
+    /// Returns the container port: `asked` if set, otherwise the first declared port, otherwise 80.
     pub fn port(&self, asked: Option<u16>) -> u16 {
         asked.or_else(|| self.ports.first().copied()).unwrap_or(DEFAULT_PORT)
     }
 
-    /// Whether people reach it by a host name.
+    /// Returns whether the service has routing labels.
     pub fn has_routes(&self) -> bool {
         !self.labels.is_empty()
     }
@@ -85,32 +88,33 @@ impl HttpIngressService {
 /// One task that accepts requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpIngressTask {
-    /// Its id.
+    /// Task ID.
     pub id: TaskId,
-    /// Id of its node.
+    /// ID of the node that runs the task.
     pub node: NodeId,
-    /// The addresses at which that node reaches its container.
+    /// Container addresses that are reachable from the task's node.
     pub addresses: Vec<IpAddr>,
 }
 
-/// The labels of a service that routers read.
+/// Returns a service's routing labels.
 pub fn labels(spec: &ServiceSpec) -> BTreeMap<String, String> {
     labels_below(spec, &PREFIXES)
 }
 
-/// The labels that begin with one of these texts. People write them for the service or for its containers.
+/// Returns the service and container labels whose keys start with any of `prefixes`.
 pub fn labels_below(spec: &ServiceSpec, prefixes: &[&str]) -> BTreeMap<String, String> {
     let read = all_labels(spec).filter(|(key, _)| prefixes.iter().any(|prefix| key.starts_with(prefix)));
     read.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// All labels. The service's come last, because they go before those of its containers.
+/// Iterates over container labels and then service labels, so that service labels take precedence when
+/// collected.
 pub fn all_labels(spec: &ServiceSpec) -> impl Iterator<Item = (&String, &String)> {
     let of_container = spec.task_template.container_spec.iter().flat_map(|container| &container.labels);
     of_container.chain(&spec.labels)
 }
 
-/// Whether a service wants requests from the routers.
+/// Returns whether a service's labels enable HTTP ingress.
 pub fn uses_http_ingress(spec: &ServiceSpec) -> bool {
     let enable = all_labels(spec).filter(|(key, _)| *key == "traefik.enable").last();
     let is_off = enable.is_some_and(|(_, value)| value.eq_ignore_ascii_case("false"));
@@ -118,7 +122,7 @@ pub fn uses_http_ingress(spec: &ServiceSpec) -> bool {
         .any(|(key, _)| key.starts_with("gantry.http.") || (!is_off && key.starts_with("traefik.")))
 }
 
-/// Whether the number of a service's tasks follows its requests.
+/// Returns whether a service has autoscaler labels.
 pub fn is_scaled(spec: &ServiceSpec) -> bool {
     all_labels(spec).any(|(key, _)| key.starts_with(SCALE_PREFIX))
 }

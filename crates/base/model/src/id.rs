@@ -1,5 +1,5 @@
-//! Ids in the formats that Docker's clients expect: 64 hex digits for containers, and 25 characters in base
-//! 36 for cluster objects.
+//! Typed IDs in the formats that Docker clients expect: 64 hex digits for containers, and 25 base-36
+//! characters for cluster objects.
 
 use crate::digest::Digest;
 use schemars::JsonSchema;
@@ -8,9 +8,9 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// Why a text is not a valid id.
+/// The error returned when an ID cannot be parsed.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("invalid {kind} id {text:?}: expected {expected}")]
+#[error("invalid {kind} ID {text:?}: expected {expected}")]
 pub struct InvalidId {
     kind: &'static str,
     text: String,
@@ -26,12 +26,16 @@ macro_rules! hex_id {
         pub struct $name(String);
 
         impl $name {
-            /// Makes an id from 32 random bytes.
+            /// Creates an ID from 32 random bytes.
             pub fn from_random(bytes: [u8; 32]) -> Self {
                 Self(hex(bytes))
             }
 
-            /// Parses 64 lower-case hex digits.
+            /// Parses a full ID.
+            ///
+            /// # Errors
+            ///
+            /// Fails unless `text` is exactly 64 lowercase hex digits.
             pub fn parse(text: &str) -> Result<Self, InvalidId> {
                 let good = text.len() == 64 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
                 if good {
@@ -41,13 +45,13 @@ macro_rules! hex_id {
                 }
             }
 
-            /// The complete id.
+            /// Returns the full ID.
             #[inline]
             pub fn as_str(&self) -> &str {
                 &self.0
             }
 
-            /// The first twelve digits, as the command line shows them.
+            /// Returns the first 12 digits, as shown by the CLI.
             pub fn short(&self) -> &str {
                 &self.0[..12]
             }
@@ -75,22 +79,22 @@ macro_rules! hex_id {
 }
 
 hex_id!(
-    /// A container's id.
+    /// A container ID.
     ContainerId,
     "container"
 );
 hex_id!(
-    /// The id of one exec in a container.
+    /// The ID of an exec instance.
     ExecId,
     "exec"
 );
 
-/// The longest text that is stored in the id itself. Our own ids have 25 bytes, and an id has room for 30 in
-/// its 32.
+/// Maximum length of an ID that is stored inline. Generated IDs are 25 bytes long, and the 32-byte type can
+/// hold 30.
 const MAX_INLINE_LEN: usize = 30;
 
-/// The text of an id without a fixed format. A million tasks contain the ids of their service and node, and
-/// each change copies them. So texts of the usual length need no allocation.
+/// A small-string representation of free-form IDs. A cluster may hold a million tasks, whose service and node
+/// IDs are cloned on every change, so IDs of typical length must not allocate.
 #[derive(Clone)]
 enum IdString {
     Short { len: u8, bytes: [u8; MAX_INLINE_LEN] },
@@ -120,7 +124,7 @@ impl IdString {
     #[inline]
     fn as_str(&self) -> &str {
         match self {
-            // The bytes always come from a text.
+            // The bytes were copied from a `str`, so they are valid UTF-8.
             Self::Short { .. } => std::str::from_utf8(self.as_bytes()).unwrap_or_default(),
             Self::Long(text) => text,
         }
@@ -192,8 +196,8 @@ impl<'de> Deserialize<'de> for IdString {
     }
 }
 
-/// Defines an id without a fixed format. Deserialization accepts any text, because one rejected id would make
-/// a whole stored record or Raft entry unreadable.
+/// Defines a free-form ID type. Deserialization accepts any string, because one rejected ID would make an
+/// entire stored record or Raft entry unreadable.
 macro_rules! text_id {
     ($(#[$doc:meta])* $name:ident, $kind:literal) => {
         $(#[$doc])*
@@ -203,7 +207,11 @@ macro_rules! text_id {
         pub struct $name(IdString);
 
         impl $name {
-            /// Accepts a text from a client or the store: any non-empty sequence of `[0-9a-z]`, `-` and `_`.
+            /// Parses an ID received from a client or read from the store.
+            ///
+            /// # Errors
+            ///
+            /// Fails unless `text` consists of 1 to 64 ASCII letters, digits, `-` or `_`.
             pub fn parse(text: &str) -> Result<Self, InvalidId> {
                 let good = !text.is_empty()
                     && text.len() <= 64
@@ -215,19 +223,19 @@ macro_rules! text_id {
                 }
             }
 
-            /// The complete id.
+            /// Returns the full ID.
             #[inline]
             pub fn as_str(&self) -> &str {
                 self.0.as_str()
             }
 
-            /// The first twelve characters, as the command line shows them.
+            /// Returns the first 12 characters, as shown by the CLI.
             pub fn short(&self) -> &str {
                 let id = self.as_str();
                 id.get(..12).unwrap_or(id)
             }
 
-            /// Whether there is no id. Docker's JSON uses the empty string for that.
+            /// Returns whether the ID is empty, which the Docker API uses to mean unset.
             #[inline]
             pub fn is_empty(&self) -> bool {
                 self.0.as_bytes().is_empty()
@@ -247,7 +255,7 @@ macro_rules! cluster_id {
         text_id!($(#[$doc])* $name, $kind);
 
         impl $name {
-            /// Makes an id of 25 base-36 characters from 17 random bytes.
+            /// Creates an ID of 25 base-36 characters from 17 random bytes.
             pub fn from_random(bytes: [u8; 17]) -> Self {
                 Self(base36(bytes))
             }
@@ -256,78 +264,78 @@ macro_rules! cluster_id {
 }
 
 cluster_id!(
-    /// A cluster node's id.
+    /// A cluster node ID.
     NodeId,
     "node"
 );
 cluster_id!(
-    /// A service's id.
+    /// A service ID.
     ServiceId,
     "service"
 );
 cluster_id!(
-    /// A task's id.
+    /// A task ID.
     TaskId,
     "task"
 );
 cluster_id!(
-    /// A network's id (64 hex for local networks, 25 base-36 characters for cluster networks).
+    /// A network ID: 64 hex digits for local networks, 25 base-36 characters for cluster networks.
     NetworkId,
     "network"
 );
 cluster_id!(
-    /// A secret's id.
+    /// A secret ID.
     SecretId,
     "secret"
 );
 cluster_id!(
-    /// The id of one of Gantry's own resources, such as a quota. Unlike the name, it is never reused.
+    /// The ID of a Gantry-specific resource, such as a quota. Unlike names, IDs are never reused.
     ResourceId,
     "resource"
 );
 cluster_id!(
-    /// A config's id.
+    /// A config ID.
     ConfigId,
     "config"
 );
 cluster_id!(
-    /// A cluster's id.
+    /// A cluster ID.
     ClusterId,
     "cluster"
 );
 
 text_id!(
-    /// The id of a sandbox's endpoint in a network.
+    /// A network endpoint ID.
     EndpointId,
     "endpoint"
 );
 text_id!(
-    /// The id of a network sandbox: that of its container, or of the task that created a shared sandbox. The
-    /// creator of a standalone sandbox chooses its id.
+    /// A network sandbox ID. It equals the container ID or, for a shared sandbox, the ID of the task that
+    /// created it. Standalone sandboxes have caller-chosen IDs.
     SandboxId,
     "sandbox"
 );
 text_id!(
-    /// A container's id as a node or a client has reported it to the cluster. Unlike a [`ContainerId`], it is
-    /// not validated and may be empty, so it must not become part of a path.
+    /// A container ID as reported to the cluster by a node or client. Unlike a [`ContainerId`], it is
+    /// unvalidated and may be empty, so it must never be used in a path.
     ReportedContainerId,
     "container"
 );
 
 impl NetworkId {
-    /// Makes the id of a local network, 64 hex digits, from 32 random bytes.
+    /// Creates a local network ID (64 hex digits) from 32 random bytes.
     pub fn local_from_random(bytes: [u8; 32]) -> Self {
         Self(IdString::new(&hex(bytes)))
     }
 
-    /// Accepts any text, like deserialization.
+    /// Creates an ID without validation, as deserialization does.
     pub(crate) fn unchecked(text: &str) -> Self {
         Self(IdString::new(text))
     }
 }
 
 impl EndpointId {
-    /// Makes an id of 64 hex digits from 32 random bytes.
+    /// Creates an ID of 64 hex digits from 32 random bytes.
     pub fn from_random(bytes: [u8; 32]) -> Self {
         Self(IdString::new(&hex(bytes)))
     }
@@ -355,8 +363,8 @@ fn hex(bytes: [u8; 32]) -> String {
     Digest::from_bytes(bytes).hex()
 }
 
-/// Converts 136 random bits to 25 base-36 digits (which hold 129 bits), like SwarmKit's ids. The division
-/// yields six digits at a time, because their value fits into 32 bits.
+/// Converts 136 random bits to 25 base-36 digits (129 bits), the format of SwarmKit IDs. Each division yields
+/// six digits, because 36^6 fits in 32 bits.
 fn base36(bytes: [u8; 17]) -> IdString {
     const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
     const SIX: u64 = 36u64.pow(6);

@@ -1,7 +1,7 @@
-//! Jobs: services that do their work in runs, by the clock, after other jobs or on request.
+//! Jobs: services that run on a schedule, after other jobs, or on demand.
 //!
-//! The labels `gantry.job.*` make a service a job ([`JobSpec`]). A [`Run`] has one or more shards, and each attempt at a shard is
-//! a task. docs/jobs.md says what is guaranteed.
+//! The `gantry.job.*` labels turn a service into a job ([`JobSpec`]). A [`Run`] has one or more shards, and
+//! each attempt at a shard is a task. See docs/jobs.md for the guarantees.
 
 mod run;
 mod spec;
@@ -19,24 +19,24 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What the labels of a job begin with.
+/// Prefix of job labels.
 pub const PREFIX: &str = "gantry.job.";
-/// The label of jobs and services of which a shard or a replica must never run twice at a time.
+/// Label for jobs and services that must never run two instances of the same shard or replica at once.
 pub const SINGLETON_LABEL: &str = "gantry.singleton";
 
-/// Whether a service is a job.
+/// Returns whether a service has job labels.
 pub fn is_job(spec: &ServiceSpec) -> bool {
     all_labels(spec).any(|(key, _)| key.starts_with(PREFIX))
 }
 
-/// Whether a service is a job that has containers only while it runs.
+/// Returns whether a service is a transient job, which has containers only during a run.
 pub fn is_transient(spec: &ServiceSpec) -> bool {
     is_job(spec) && !all_labels(spec).any(|(key, _)| key.strip_prefix(PREFIX) == Some("resident"))
 }
 
 impl ServiceSpec {
-    /// Whether it is to have no containers: it has the constraint [`STOPPED_CONSTRAINT`], or 0 replicas without
-    /// autoscaling. The replicas of an autoscaled service are only its initial number.
+    /// Returns whether the service is stopped: it has [`STOPPED_CONSTRAINT`], or 0 replicas without
+    /// autoscaling. For an autoscaled service, the replica count is only the initial value.
     pub fn is_stopped(&self) -> bool {
         self.task_template.placement.constraints.iter().any(|constraint| constraint == STOPPED_CONSTRAINT)
             || (self.mode == (ServiceMode::Replicated { replicas: 0 }) && !is_scaled(self))
@@ -44,13 +44,14 @@ impl ServiceSpec {
 }
 
 impl Service {
-    /// How many tasks a replicated service has now: as many as the scaler wants, or else the user. A transient job
-    /// and a stopped service keep none.
+    /// Returns the desired task count of a replicated service, or `None` in other modes.
+    ///
+    /// The autoscaler's count overrides the spec. The count is 0 for transient jobs and stopped services.
     pub fn replicas(&self) -> Option<u64> {
         match self.spec.mode {
             ServiceMode::Replicated { .. } if is_transient(&self.spec) || self.spec.is_stopped() => Some(0),
             ServiceMode::Replicated { replicas } => {
-                // A new version must prove itself with a task, also if the service is scaled to zero.
+                // Run at least one task to verify an update, even if the service is scaled to zero.
                 let least = u64::from(self.is_updating() && replicas > 0);
                 Some(self.scale.as_ref().map_or(replicas, |scale| scale.replicas.max(least)))
             }
@@ -59,7 +60,11 @@ impl Service {
     }
 }
 
-/// Whether a service is a singleton.
+/// Returns whether a service is a singleton.
+///
+/// # Errors
+///
+/// Fails if [`SINGLETON_LABEL`] is set to a value other than `true` or `false`.
 pub fn is_singleton(spec: &ServiceSpec) -> Result<bool, InvalidJob> {
     let label = all_labels(spec).filter(|(key, _)| *key == SINGLETON_LABEL).last();
     label.map_or(Ok(false), |(key, value)| {
@@ -67,72 +72,72 @@ pub fn is_singleton(spec: &ServiceSpec) -> Result<bool, InvalidJob> {
     })
 }
 
-/// How far a job has got. The store keeps it beside the service, so that a run does not write the specification again.
+/// A job's scheduling state. It is stored separately from the service so that runs do not rewrite the spec.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct JobRecord {
-    /// Id of the service.
+    /// Service ID.
     #[serde(rename = "ID")]
     pub id: ServiceId,
-    /// Version.
+    /// Object version for optimistic concurrency control.
     pub version: Version,
-    /// Whether only people start runs.
+    /// Whether automatic runs are suspended. Manual runs are still allowed.
     pub paused: bool,
-    /// All times up to this one are dealt with.
+    /// Time up to which the schedule has been processed.
     pub until: Timestamp,
-    /// How far the job had got before the clock went far back. It counts again if the clock returns.
+    /// Value of `until` before a large backward clock jump. It applies again if the clock is restored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reached: Option<Timestamp>,
-    /// The first time after that one; `None` if there is none, or if the job rests.
+    /// First scheduled time after `until`, or `None` if there is none or the job is inactive.
     pub next: Option<Timestamp>,
-    /// The version of the specification from which `next` comes; `None` if it must be worked out again.
+    /// Spec version from which `next` was computed, or `None` if it must be recomputed.
     pub planned: Option<Version>,
-    /// The number of the newest run.
+    /// Number of the latest run.
     pub runs: u64,
-    /// How many runs have failed or were missed since the last success.
+    /// Number of failed or missed runs since the last success.
     pub failures: u64,
 }
 
-/// What a task does for a run.
+/// The part of a run that is assigned to one task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WorkItem {
-    /// The number of the run.
+    /// Run number.
     pub run: u64,
-    /// When the run was due.
+    /// Time at which the run was due.
     pub due: Timestamp,
-    /// The number of the shard, from 0.
+    /// Shard index (0-based).
     pub shard: usize,
-    /// How many shards the run has.
+    /// Total number of shards in the run.
     pub shards: usize,
-    /// The name of the shard.
+    /// Shard name.
     pub name: String,
-    /// Its parameter.
+    /// Shard parameter.
     pub parameter: String,
-    /// The number of the attempt, from 1.
+    /// Attempt number (1-based).
     pub attempt: usize,
     /// The priority of the job.
     pub priority: i32,
-    /// Whether it gives the room that it has reserved to an owner with a smaller share.
+    /// Whether the task can be preempted to free its reserved resources for an owner with a smaller share.
     #[serde(skip_serializing_if = "crate::is_zero")]
     pub yields: bool,
-    /// For a resident job: the container that does the work. The task has none of its own.
+    /// The warm container that does the work, for a resident job. The task then has no container of its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub call: Option<ResidentCall>,
 }
 
-/// Where a resident job is told to run.
+/// An invocation of a resident job's warm container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ResidentCall {
-    /// The task of the warm container.
+    /// Task that owns the warm container.
     pub host: TaskId,
-    /// How it is told.
+    /// Mechanism used to trigger the run.
     pub by: ResidentTrigger,
 }
 
 impl WorkItem {
-    /// The variables that the container of a transient job gets.
+    /// Returns the environment variables for a transient job's container.
     pub fn environment(&self, job: &str) -> [String; 8] {
         [
             format!("GANTRY_JOB={job}"),
@@ -146,7 +151,7 @@ impl WorkItem {
         ]
     }
 
-    /// The same facts for the container of a resident job: one line of JSON.
+    /// Returns the work item as one line of JSON, for a resident job's container.
     pub fn line(&self, job: &str) -> String {
         let Self { run, due, shard, shards, name, parameter, attempt, .. } = self;
         let facts = serde_json::json!({
@@ -158,93 +163,93 @@ impl WorkItem {
 }
 
 string_enum! {
-    /// What a job does now.
+    /// The current state of a job.
     JobState, "job state":
-    /// It has no open run.
+    /// The job has no unfinished runs.
     Idle = "idle",
-    /// A run waits for its turn, or for other jobs.
+    /// A run is queued or waiting for other jobs.
     Waiting = "waiting",
-    /// A run is under way.
+    /// A run is in progress.
     Running = "running",
-    /// Only people start runs.
+    /// Runs start only on request.
     Paused = "paused",
-    /// Its service is stopped, so nothing starts.
+    /// The job's service is stopped, so no runs start.
     Stopped = "stopped",
 }
 
 string_enum! {
-    /// What can be wrong with a job.
+    /// The category of a job problem.
     JobProblemKind, "trouble":
-    /// Its last runs have all failed.
+    /// All recent runs failed.
     Failing = "failing",
-    /// A run takes much longer than usual, or can never come.
+    /// A run is taking much longer than usual, or can never start.
     Stuck = "stuck",
-    /// A run should have started a while ago.
+    /// A run is overdue.
     Late = "late",
 }
 
-/// Something that is wrong with a job.
+/// A problem detected in a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct JobProblem {
-    /// Its kind.
+    /// Problem category.
     pub kind: JobProblemKind,
-    /// What was seen, in a few words.
+    /// Short description of the symptoms.
     pub detail: String,
 }
 
-/// A job as clients see it (`GET /gantry/jobs`).
+/// A job, as returned by `GET /gantry/jobs`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Job {
-    /// Id of the service.
+    /// Service ID.
     #[serde(rename = "ID")]
     pub id: ServiceId,
     /// Name of the service.
     pub name: String,
-    /// What it does now.
+    /// Current state.
     pub state: JobState,
-    /// What its labels say, with all defaults.
+    /// Settings parsed from the job's labels, with defaults applied.
     pub settings: JobSpec,
-    /// When it is due next.
+    /// Time of the next scheduled run.
     #[schemars(with = "Option<crate::time::Time>")]
     pub next: Option<Timestamp>,
-    /// The newest run that has ended, without its shards.
+    /// Most recent finished run, without its shards.
     pub last: Option<Run>,
-    /// What is wrong.
+    /// Detected problem, if any.
     pub trouble: Option<JobProblem>,
-    /// The specification of the service. Lists leave it out.
+    /// Service spec. Omitted from list responses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spec: Option<ServiceSpec>,
 }
 
-/// What people can ask of a job.
+/// A user-requested operation on a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobAction {
-    /// Make a run now. The jobs that depend on this one follow.
+    /// Start a run now and trigger dependent jobs.
     Run,
-    /// The same, but no other job follows.
+    /// Start a run now without triggering dependent jobs.
     RunAlone,
-    /// Repeat what has failed of this run, or else of the newest, and of the runs that followed it.
+    /// Retry the failed parts of the given run (by default, the latest) and of its downstream runs.
     RunFailed(Option<u64>),
-    /// End this run, or else all open ones.
+    /// Stop the given run (by default, all unfinished runs).
     Stop(Option<u64>),
-    /// Start no more runs.
+    /// Suspend automatic runs.
     Pause,
-    /// Start runs again. Those of the pause are not made up for.
+    /// Resume automatic runs, without catching up on runs that were due while paused.
     Resume,
 }
 
-/// A time to come, for people to read.
+/// An upcoming scheduled time, formatted for display.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct UpcomingTime {
-    /// The moment.
+    /// Absolute time.
     #[schemars(with = "crate::time::Time")]
     pub at: Timestamp,
-    /// The time in the zone of the schedule: `Sun 2027-03-28 03:00:00 CEST`.
+    /// Local time in the schedule's time zone, such as `Sun 2027-03-28 03:00:00 CEST`.
     pub local: String,
-    /// What a change of the clocks means for it. Mostly empty.
+    /// Explanation of how a daylight saving transition affects this time. Usually empty.
     pub note: String,
 }

@@ -1,15 +1,15 @@
-//! Reads JSON like Go's `encoding/json`, because Docker's clients were written for that.
+//! JSON deserialization with the semantics of Go's `encoding/json`, which Docker clients rely on.
 //!
-//! - A key matches the field with exactly that name, or else one that differs only in case.
-//! - If several keys match one field, the last one counts. Two objects are read one after the other into the
-//!   same field.
-//! - `null` leaves a field unchanged. In lists and maps it is the empty value.
-//! - Unknown keys are ignored. Keys of maps (labels, networks) are data, and do not change.
+//! - A key matches a field name exactly or, failing that, case-insensitively.
+//! - If several keys match one field, the last one wins, except that objects are merged.
+//! - `null` leaves a field unchanged. In lists and maps, it yields the zero value.
+//! - Unknown keys are ignored. Map keys (labels, networks) are preserved verbatim.
 //!
-//! The reader of [`Value`] does all of this. The types themselves are ordinary `serde` types, and write their
-//! exact names. serde's `flatten` would bypass that reader, so [`flatten_fields!`](crate::flatten_fields) replaces it.
+//! The deserializer for [`Value`] implements these rules, so target types are ordinary `serde` types and
+//! serialize with their exact field names. Use [`flatten_fields!`](crate::flatten_fields) instead of serde's
+//! `flatten`, which would bypass this deserializer.
 
-/// Calls a macro with the values that a type reads if there is nothing, as in Go: method, visit, empty value.
+/// Invokes a macro with the deserializer method, visitor method and Go zero value of each primitive type.
 macro_rules! with_empty_values {
     ($each:ident) => {
         $each! {
@@ -37,7 +37,7 @@ use serde::Serialize;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visitor};
 use std::fmt;
 
-/// A JSON value. Its objects keep the order of their keys, including duplicates.
+/// A JSON value that preserves key order and duplicate keys.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
     /// `null`.
@@ -46,18 +46,18 @@ pub enum Value {
     Bool(bool),
     /// A number.
     Number(serde_json::Number),
-    /// A text.
+    /// A string.
     Text(String),
-    /// A list.
+    /// An array.
     List(Vec<Value>),
     /// An object.
     Object(Vec<(String, Value)>),
 }
 
-/// Why JSON text cannot be read.
+/// A JSON deserialization error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
-    /// Keys from the outermost value to the invalid one, joined by dots; empty for the whole text.
+    /// Dot-separated path to the invalid value; empty for the document root.
     path: String,
     message: String,
 }
@@ -88,7 +88,7 @@ impl Error {
     }
 }
 
-/// Parses the text. The two most frequent mistakes are reported in Go's words, which clients look for.
+/// Parses a JSON document. The two most common syntax errors use Go's wording, because clients match on it.
 fn parse(text: &[u8]) -> Result<Value, Error> {
     let text = String::from_utf8_lossy(text);
     let value: Value = serde_json::from_str(&text).map_err(|error| {
@@ -107,14 +107,22 @@ fn parse(text: &[u8]) -> Result<Value, Error> {
     Ok(value)
 }
 
-/// Reads a client's JSON. As in Go, invalid UTF-8 becomes U+FFFD. A zero byte is refused anywhere: no path,
-/// argument or name can contain one, and the kernel would not say which text was wrong.
+/// Deserializes JSON from a client. As in Go, invalid UTF-8 is replaced with U+FFFD.
+///
+/// # Errors
+///
+/// Fails if the JSON is malformed, does not match `T`, or has a NUL byte in any string. No path, argument or
+/// name can contain NUL, and a later kernel error would not identify the offending field.
 pub fn from_slice<T: DeserializeOwned>(text: &[u8]) -> Result<T, Error> {
     let value = parse(text)?;
     T::deserialize(&value)
 }
 
-/// As [`from_slice`]. Also returns the paths of fields that the type does not have, if they have a value.
+/// Like [`from_slice`], but also returns the paths of unknown fields that have nonzero values.
+///
+/// # Errors
+///
+/// Fails in the same cases as [`from_slice`], or if the result cannot be serialized back to JSON.
 pub fn from_slice_with_rest<T: DeserializeOwned + Serialize>(text: &[u8]) -> Result<(T, Vec<String>), Error> {
     let value = parse(text)?;
     let read = T::deserialize(&value)?;
@@ -125,7 +133,7 @@ pub fn from_slice_with_rest<T: DeserializeOwned + Serialize>(text: &[u8]) -> Res
 }
 
 impl Value {
-    /// Whether Go would read the same result without this value.
+    /// Returns whether this is a zero value, which Go treats like an absent field.
     fn says_nothing(&self) -> bool {
         match self {
             Self::Null => true,
@@ -137,7 +145,8 @@ impl Value {
         }
     }
 
-    /// Compares this value with what a type has read from it.
+    /// Collects the paths of fields that are set in this value but missing from the round-tripped value
+    /// `heard`.
     fn rest(&self, heard: &serde_json::Value, path: &str, rest: &mut Vec<String>) {
         match (self, heard) {
             (Self::Object(entries), serde_json::Value::Object(fields)) => {
@@ -158,7 +167,7 @@ impl Value {
 
     fn refuse_zero_bytes(&self) -> Result<(), Error> {
         let check = |text: &str| match text.contains('\0') {
-            true => Err(<Error as serde::de::Error>::custom("a zero byte can't be part of a text")),
+            true => Err(<Error as serde::de::Error>::custom("strings must not contain NUL bytes")),
             false => Ok(()),
         };
         match self {
@@ -246,16 +255,16 @@ impl<'de> Visitor<'de> for AnyValueVisitor {
     }
 }
 
-/// Reads and writes the keys of some fields at the same level as those of the struct that contains them.
+/// Flattens the given fields into their parent struct while preserving Go's deserialization rules.
 ///
-/// The struct derives both traits with `#[serde(remote = "Self")]`, and marks the fields with
-/// `#[serde(flatten, skip_deserializing)]`.
+/// The struct must derive `Serialize` and `Deserialize` with `#[serde(remote = "Self")]`, and mark the fields
+/// with `#[serde(flatten, skip_deserializing)]`.
 #[macro_export]
 macro_rules! flatten_fields {
     ($whole:ident: $($field:ident),+) => {
         impl ::serde::Serialize for $whole {
             fn serialize<S: ::serde::Serializer>(&self, target: S) -> ::std::result::Result<S::Ok, S::Error> {
-                // This calls the function that `remote` generates, not itself.
+                // Not recursive: this resolves to the inherent function generated by `remote`.
                 $whole::serialize(self, target)
             }
         }
@@ -342,7 +351,7 @@ mod tests {
         assert!(refused("{").contains("EOF"));
         assert_eq!(
             refused(r#"{"Labels":{"a":"b","c":"x\u0000"}}"#),
-            "Labels.c: a zero byte can't be part of a text"
+            "Labels.c: strings must not contain NUL bytes"
         );
     }
 
@@ -356,7 +365,7 @@ mod tests {
         assert_eq!(spec.mode, ServiceMode::Replicated { replicas: 2 });
     }
 
-    /// If every key of a document is converted to upper case, it must read as the same value.
+    /// A document must deserialize to the same value after all its keys are uppercased.
     #[test]
     fn a_whole_document_survives_in_capitals() {
         fn shout(value: &mut serde_json::Value) {

@@ -1,9 +1,32 @@
-//! The nouns of Gantry: ids, names, digests, references, specifications and states, with parsing, validation
-//! and printing.
+//! Gantry's core data model: IDs, names, digests, references, specs and states, with their parsing,
+//! validation and formatting.
 //!
-//! Pure: no clock, no I/O, no async. The objects serialise in the form of the Docker Engine API. Clients send
-//! this form, the Raft log keeps it, and managers send it to nodes. So nothing has to be converted between
-//! three forms.
+//! The main types are [`container::Spec`], [`service::Service`], [`task::Task`] and [`node::Node`]. Cluster
+//! objects serialize in the Docker Engine API format. Clients, the Raft log and manager-to-node messages all
+//! use that one representation, so no conversion is needed between them.
+//!
+//! The crate is pure: it performs no I/O, never reads the clock, and has no async code.
+//!
+//! # Modules
+//!
+//! - Identifiers: [`id`], [`names`], [`digest`], [`mod@reference`], [`platform`].
+//! - Engine objects: [`container`], [`network`], [`endpoint`], [`volume`], [`build`].
+//! - Cluster objects: [`swarm`], [`node`], [`service`], [`task`], [`secret`], [`overlay`], [`store`].
+//! - Gantry extensions: [`job`], [`function`], [`handover`], [`http_ingress`], [`qos_class`], [`team`],
+//!   [`fault`].
+//! - Value formats: [`duration`], [`size`], [`rate`], [`time`], [`subnet`].
+//! - Go compatibility: [`json`], [`template`].
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_model::reference::Reference;
+//!
+//! let image = Reference::parse("alpine")?.with_default_tag();
+//! assert_eq!(image.to_string(), "docker.io/library/alpine:latest");
+//! assert_eq!(gantry_model::size::parse("64m")?, 64 * 1024 * 1024);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub mod build;
 pub mod container;
@@ -56,12 +79,20 @@ pub mod volume_move;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Reads `null` as the type's empty value, because Go clients send null for empty lists, maps and strings.
+/// Deserializes `null` as the type's default value. Go clients send `null` for empty lists, maps and strings.
+///
+/// # Errors
+///
+/// Fails if the input is neither `null` nor a valid `T`.
 pub fn nullable<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(source: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(source)?.unwrap_or_default())
 }
 
-/// Writes an empty list or map as `null`, like a Go value that was never set. Scripts check for null.
+/// Serializes an empty list or map as `null`, like a nil value in Go, because scripts test for `null`.
+///
+/// # Errors
+///
+/// Propagates errors from the serializer.
 pub fn null_if_empty<S: Serializer, T: Default + PartialEq + Serialize>(
     value: &T,
     target: S,
@@ -69,7 +100,7 @@ pub fn null_if_empty<S: Serializer, T: Default + PartialEq + Serialize>(
     if *value == T::default() { target.serialize_none() } else { value.serialize(target) }
 }
 
-/// Whether a number is zero. Docker leaves such fields out.
+/// Returns whether `value` is its type's default. Docker omits such fields.
 fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

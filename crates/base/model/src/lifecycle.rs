@@ -1,4 +1,4 @@
-//! Finds the [`Lifecycle`] of a service, and the tasks that it keeps after a stop.
+//! Determines a service's [`Lifecycle`] and identifies the tasks that it retains after being stopped.
 
 use crate::handover::Handover;
 use crate::http_ingress::all_labels;
@@ -8,8 +8,8 @@ use crate::task::Task;
 use crate::{function, job};
 
 impl Lifecycle {
-    /// Reads the label. Jobs, functions and services that hand over state have their own rules for ending containers,
-    /// which build on Swarm's.
+    /// Parses the lifecycle label. Jobs, functions and services with state handover always use the Swarm
+    /// lifecycle, because their own shutdown rules build on it.
     ///
     /// # Errors
     ///
@@ -25,7 +25,7 @@ impl Lifecycle {
 }
 
 impl Service {
-    /// Whether a task is from before the service was stopped. It is kept only for its log.
+    /// Returns whether `task` predates the service's last stop. Such tasks are retained only for their logs.
     pub fn has_stopped(&self, task: &Task) -> bool {
         task.spec_version < self.start_version || self.spec.is_stopped()
     }

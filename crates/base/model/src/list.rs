@@ -1,4 +1,4 @@
-//! Sorted lists and the differences between them, in which nodes are told and keep what concerns them.
+//! Diffs of sorted lists, used to send and store node state incrementally.
 
 use crate::shared::Shared;
 use serde::{Deserialize, Serialize};
@@ -8,15 +8,15 @@ pub trait Keyed: Clone + PartialEq {
     /// The type of the keys.
     type Key: Ord + Clone + Serialize + serde::de::DeserializeOwned + std::fmt::Debug + PartialEq;
 
-    /// Its key.
+    /// Returns the item's sort key.
     fn key(&self) -> Self::Key;
 
-    /// Whether the difference does not matter to a node.
+    /// Returns whether the items are equivalent for a node, so that no update needs to be sent.
     fn is_as(&self, other: &Self) -> bool {
         self == other
     }
 
-    /// Whether both are certainly equal, without comparing their content.
+    /// Returns whether the items are known to be identical without comparing their contents.
     fn is_same(&self, _: &Self) -> bool {
         false
     }
@@ -56,7 +56,7 @@ impl<T: Keyed> Default for ListChange<T> {
 }
 
 impl<T: Keyed> ListChange<T> {
-    /// The difference between two sorted lists.
+    /// Computes the difference between two sorted lists.
     pub fn between(old: &[T], new: &[T]) -> Self {
         let mut change = Self::default();
         // Both lists are sorted, so one pass finds the differences.
@@ -77,7 +77,7 @@ impl<T: Keyed> ListChange<T> {
         change
     }
 
-    /// Turns the old list into the new one.
+    /// Applies the diff to the old list, producing the new one.
     pub fn apply(self, list: &mut Vec<T>) {
         let find = |list: &[T], key: &T::Key| list.binary_search_by(|item| item.key().cmp(key));
         for key in &self.gone {

@@ -1,57 +1,58 @@
-//! What people want from a service now, and what its tasks use, as one node sees it.
+//! Per-node metrics for a service's request load and resource usage.
 
 use crate::id::{ServiceId, TaskId};
 use serde::{Deserialize, Serialize};
 
-/// The requests for one service at one node, and the service's tasks there.
+/// Request and task metrics for one service on one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceLoad {
-    /// The service.
+    /// Service ID.
     pub service: ServiceId,
-    /// Requests that wait because there is no task.
+    /// Number of requests queued because no task is available.
     pub waiting: u64,
-    /// Requests that are being answered.
+    /// Number of requests in flight.
     pub at_once: u64,
-    /// Answers since the router began.
+    /// Number of responses since the reverse proxy started.
     pub answers: u64,
-    /// How long these answers took together, in seconds.
+    /// Cumulative response time, in seconds.
     pub seconds: f64,
-    /// The tasks that run on the node.
+    /// Resource usage of the service's tasks on this node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tasks: Vec<TaskUsage>,
 }
 
-/// What one task uses.
+/// Resource usage of one task.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskUsage {
-    /// The task.
+    /// Task ID.
     pub task: TaskId,
-    /// Processor time since its start, in seconds.
+    /// Cumulative CPU time, in seconds.
     pub processor: f64,
     /// Memory in bytes.
     pub memory: u64,
-    /// Open TCP connections that others have made to it.
+    /// Number of open inbound TCP connections.
     pub connections: u64,
-    /// How many it has accepted and made since its start, and the packets on its own loopback link.
+    /// Cumulative connection and loopback packet counters.
     pub traffic: Traffic,
 }
 
-/// Counts of a task's network since its start.
+/// A task's cumulative network counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Traffic {
-    /// Accepted TCP connections, also those from the task itself.
+    /// Accepted TCP connections, including those from the task itself.
     pub accepted: u64,
-    /// TCP connections that it has made.
+    /// TCP connections initiated by the task.
     pub made: u64,
-    /// Packets that it has sent to itself.
+    /// Packets sent over the task's loopback interface.
     pub inner: u64,
 }
 
 impl Traffic {
-    /// Whether somebody else has connected to the task since then. Health checks connect to it from inside.
+    /// Returns whether an external client has connected since the sample `then`. Connections from within the
+    /// task, such as health checks, are ignored.
     pub fn is_called_since(self, then: Self) -> bool {
         let (accepted, made) =
             (self.accepted.saturating_sub(then.accepted), self.made.saturating_sub(then.made));

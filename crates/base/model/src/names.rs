@@ -1,5 +1,4 @@
-//! Names: generated ones for unnamed containers and services (an adjective and a noun), and the validation of short
-//! names.
+//! Name validation, and generation of `adjective_noun` names for unnamed containers and services.
 
 const ADJECTIVES: [&str; 64] = [
     "able", "agile", "amber", "ample", "apt", "autumn", "azure", "bold", "brave", "bright", "brisk", "calm",
@@ -19,7 +18,7 @@ const NOUNS: [&str; 64] = [
     "sloop", "spar", "spruce", "stork", "tern", "tide", "trolley", "wharf", "winch",
 ];
 
-/// A name from random numbers. After some attempts, the attempt number is appended.
+/// Generates a name from two random bytes. From attempt 4 on, the attempt number is appended.
 pub fn pick(random: [u8; 2], attempt: u32) -> String {
     let adjective = ADJECTIVES[usize::from(random[0]) % ADJECTIVES.len()];
     let noun = NOUNS[usize::from(random[1]) % NOUNS.len()];
@@ -32,14 +31,16 @@ pub fn pick(random: [u8; 2], attempt: u32) -> String {
 /// A name that is too long or has invalid characters.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{name:?} is none: expected up to {longest} letters, digits, `-`, `_` and `.`, with a letter or digit at each end"
+    "{name:?} is not a valid name: expected up to {longest} letters, digits, `-`, `_` or `.`, starting and \
+     ending with a letter or digit"
 )]
 pub struct InvalidName {
     name: String,
     longest: usize,
 }
 
-/// Checks the name of something that a config holds. With a prefix, it has to be the name of that config.
+/// Validates the name of a resource that is stored in a config. The name must form a valid config name when
+/// prefixed.
 pub(crate) fn check_short_name(name: &str, longest: usize) -> Result<(), InvalidName> {
     let bytes = name.as_bytes();
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);

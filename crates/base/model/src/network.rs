@@ -1,4 +1,4 @@
-//! Networks in the form of the Docker Engine API.
+//! Docker Engine API network types.
 
 use crate::id::NetworkId;
 use crate::list::Keyed;
@@ -8,51 +8,52 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The specification of a network: the body of `POST /networks/create`, and the `Spec` of a cluster network.
+/// The spec of a network: the body of `POST /networks/create`, and the `Spec` of a cluster network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkSpec {
     /// Unique name.
     pub name: String,
-    /// `bridge`, `host`, `none`/`null`, `macvlan`, `overlay`.
+    /// Network driver: `bridge`, `host`, `none` (or `null`), `macvlan` or `overlay`.
     #[serde(deserialize_with = "nullable")]
     pub driver: String,
-    /// `local` or `swarm`; empty means that it depends on the driver.
+    /// Scope: `local` or `swarm`. Empty selects the driver's default.
     #[serde(deserialize_with = "nullable")]
     pub scope: String,
-    /// Whether it has no connection to the outside.
+    /// Whether the network is isolated from external networks.
     #[serde(deserialize_with = "nullable")]
     pub internal: bool,
-    /// Whether containers outside services may join. With Gantry they always may; the field is for clients.
+    /// Whether standalone containers may attach. Gantry always allows it and keeps the field for client
+    /// compatibility.
     #[serde(deserialize_with = "nullable")]
     pub attachable: bool,
-    /// Whether it is the routing mesh's network.
+    /// Whether this is the routing mesh network.
     #[serde(deserialize_with = "nullable")]
     pub ingress: bool,
-    /// Whether it is only a template for other networks.
+    /// Whether this is a configuration-only network that serves as a template for others.
     #[serde(deserialize_with = "nullable")]
     pub config_only: bool,
-    /// The template of this network.
+    /// Configuration-only network from which to copy the configuration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config_from: Option<ConfigFrom>,
-    /// Whether it has IPv4 addresses; `None` means yes.
+    /// Whether IPv4 is enabled. Defaults to true.
     #[serde(rename = "EnableIPv4", skip_serializing_if = "Option::is_none")]
     pub enable_ipv4: Option<bool>,
-    /// Whether it has IPv6 addresses; `None` means no.
+    /// Whether IPv6 is enabled. Defaults to false.
     #[serde(rename = "EnableIPv6", skip_serializing_if = "Option::is_none")]
     pub enable_ipv6: Option<bool>,
-    /// Address management.
+    /// IP address management settings.
     #[serde(rename = "IPAM", deserialize_with = "nullable")]
     pub ipam: Ipam,
-    /// Options of the driver.
+    /// Driver-specific options.
     #[serde(deserialize_with = "nullable")]
     pub options: BTreeMap<String, String>,
-    /// Labels.
+    /// User-defined key-value metadata.
     #[serde(deserialize_with = "nullable")]
     pub labels: BTreeMap<String, String>,
 }
 
-/// Refers to the template of a network.
+/// A reference to a configuration-only network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ConfigFrom {
@@ -60,22 +61,22 @@ pub struct ConfigFrom {
     pub network: String,
 }
 
-/// Address management of a network.
+/// A network's IP address management (IPAM) settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Ipam {
-    /// `default` or empty.
+    /// IPAM driver: `default` or empty.
     #[serde(deserialize_with = "nullable")]
     pub driver: String,
-    /// Options of the driver.
+    /// Driver-specific options.
     #[serde(deserialize_with = "nullable")]
     pub options: BTreeMap<String, String>,
-    /// Subnets.
+    /// Per-subnet settings.
     #[serde(deserialize_with = "nullable")]
     pub config: Vec<IpamConfig>,
 }
 
-/// One subnet.
+/// IPAM settings for one subnet.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct IpamConfig {
@@ -97,36 +98,36 @@ pub struct IpamConfig {
     pub aux_addresses: BTreeMap<String, String>,
 }
 
-/// A network of this node or of the cluster (Docker API: `Network`), without its containers.
+/// A local or cluster network (Docker API: `Network`), without its containers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Network {
-    /// Id.
+    /// Network ID.
     pub id: NetworkId,
     /// Creation time (RFC 3339).
     pub created: String,
-    /// The specification, with the defaults filled in.
+    /// The spec, with the defaults filled in.
     #[serde(flatten)]
     pub spec: NetworkSpec,
 }
 
 impl NetworkSpec {
-    /// Its address families. IPv4 is on by default, and IPv6 is off.
+    /// Returns the enabled IP families. By default, only IPv4 is enabled.
     pub fn families(&self) -> Vec<IpFamily> {
         let four = self.enable_ipv4 != Some(false);
         let six = self.enable_ipv6 == Some(true);
         [four.then_some(IpFamily::V4), six.then_some(IpFamily::V6)].into_iter().flatten().collect()
     }
 
-    /// Its subnets in these families. The specification may contain others, which have no effect.
+    /// Iterates over the subnets in enabled IP families. Any other subnets in the spec have no effect.
     pub fn subnets(&self) -> impl Iterator<Item = (Subnet, &IpamConfig)> {
         let families = self.families();
         let parsed = self.ipam.config.iter().filter_map(|c| Some((Subnet::parse(&c.subnet).ok()?, c)));
         parsed.filter(move |(subnet, _)| families.contains(&subnet.family()))
     }
 
-    /// The configuration-only network that it names, although it also has its own subnets or options. One of
-    /// the two would be ignored.
+    /// Returns the name of the `config_from` network if the spec also sets its own subnets or options, which
+    /// would conflict with it.
     pub fn contradicted_template(&self) -> Option<&str> {
         let template = self.config_from.as_ref().map(|from| from.network.as_str())?;
         let own = !self.options.is_empty() || !self.ipam.config.is_empty();

@@ -17,61 +17,62 @@ use std::fmt;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Node {
-    /// Id, which is the common name of its certificate.
+    /// Node ID, which is also the common name in the node's certificate.
     #[serde(rename = "ID")]
     pub id: NodeId,
-    /// Version.
+    /// Object version for optimistic concurrency control.
     pub version: Version,
-    /// When it was created in the store.
+    /// Creation time.
     #[serde(with = "empty_as_none")]
     pub created_at: Option<Time>,
-    /// When it last changed in the store.
+    /// Time of the last update.
     #[serde(with = "empty_as_none")]
     pub updated_at: Option<Time>,
-    /// The operator's specification.
+    /// Operator-defined settings.
     pub spec: NodeSpec,
-    /// The specification before the operator's last change.
+    /// The spec before the operator's last change.
     #[serde(rename = "GantryPreviousSpec", skip_serializing_if = "Option::is_none")]
     pub previous_spec: Option<Box<NodeSpec>>,
-    /// The node's own description.
+    /// Properties reported by the node.
     pub description: NodeDescription,
-    /// The state that the managers observe.
+    /// Status as observed by the managers.
     pub status: NodeStatus,
-    /// The state of the manager, if it is one.
+    /// Raft status, if the node is a manager.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub manager_status: Option<ManagerStatus>,
-    /// Small number, unique in the cluster: the node's place in the mesh's address plan.
+    /// Small cluster-wide unique number that determines the node's routing mesh addresses.
     #[serde(rename = "GantryIndex")]
     pub index: u16,
-    /// Tunnel endpoint address (VXLAN); empty: the address in the status.
+    /// VXLAN tunnel endpoint address. If empty, the address in `status` is used.
     #[serde(rename = "GantryDataPathAddr", deserialize_with = "nullable")]
     pub data_path_addr: String,
-    /// Broken paths to other nodes, according to the node's probes.
+    /// Data path failures to other nodes, detected by this node's probes.
     #[serde(rename = "GantryPaths", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<PathProblem>,
-    /// Its volumes, as it last reported them; `None` before its first report.
+    /// Volumes last reported by the node, or `None` before its first report.
     #[serde(rename = "GantryVolumes", skip_serializing_if = "Option::is_none")]
     pub volumes: Option<crate::shared::Shared<crate::task_volume::Inventory>>,
-    /// By how many milliseconds its clock is ahead of the cluster's. A few seconds count as none.
+    /// Milliseconds by which the node's clock is ahead of the cluster clock. A skew of a few seconds is
+    /// recorded as 0.
     #[serde(rename = "GantryClockSkew", skip_serializing_if = "crate::is_zero")]
     pub clock_skew: i64,
-    /// The maintenance that is near or under way. The managers set this.
+    /// Imminent or ongoing maintenance. Set by the managers.
     #[serde(rename = "GantryMaintenance", skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<Box<Maintenance>>,
 }
 
-/// One time of a maintenance window.
+/// One occurrence of a maintenance window.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Maintenance {
     /// The name of the window.
     pub window: String,
-    /// What it means for its nodes now.
+    /// Availability that the window currently imposes on its nodes.
     pub availability: Availability,
-    /// When the work on the nodes may begin.
+    /// Time at which maintenance may begin.
     #[schemars(with = "crate::time::Time")]
     pub start: Timestamp,
-    /// When they take tasks again.
+    /// Time at which the nodes accept tasks again.
     #[schemars(with = "crate::time::Time")]
     pub end: Timestamp,
 }
@@ -83,14 +84,14 @@ impl fmt::Display for Maintenance {
     }
 }
 
-/// The label of nodes that take tasks only when the others are full, and are emptied first.
+/// Label for reserve nodes, which receive tasks only when all other nodes are full and are vacated first.
 const RESERVE_LABEL: &str = "gantry.reserve";
 
-/// Stands in [`EngineDescription::addresses`] for the node's address in the cluster.
+/// Placeholder for the node's cluster address in [`EngineDescription::addresses`].
 pub const ANY_ADDRESS: &str = "0.0.0.0";
 
 impl Node {
-    /// Where clients reach its API and its panel.
+    /// Returns the URLs of the node's API and dashboard.
     pub fn addresses(&self) -> impl Iterator<Item = String> {
         let own = &self.status.addr;
         let own = if own.contains(':') { format!("://[{own}]:") } else { format!("://{own}:") };
@@ -98,12 +99,13 @@ impl Node {
         self.description.engine.addresses.iter().map(move |address| address.replacen(&any, &own, 1))
     }
 
-    /// Whether it belongs to the reserve.
+    /// Returns whether this is a reserve node.
     pub fn is_reserve(&self) -> bool {
         self.spec.labels.get(RESERVE_LABEL).is_some_and(|value| value != "false")
     }
 
-    /// Whether it accepts tasks now: what the operator has set or what its maintenance asks for, whichever is stricter.
+    /// Returns the effective availability: the stricter of the operator's setting and the maintenance
+    /// window's.
     pub fn availability(&self) -> Availability {
         self.maintenance
             .as_ref()
@@ -111,12 +113,13 @@ impl Node {
             .max(self.spec.availability)
     }
 
-    /// The owner for whom it is reserved.
+    /// Returns the owner for which the node is reserved, if any.
     pub fn owner(&self) -> Option<&str> {
         self.spec.labels.get(OWNER_LABEL).map(String::as_str).filter(|owner| !owner.is_empty())
     }
 
-    /// Whether the global services of this owner run on it. Those of nobody serve all nodes.
+    /// Returns whether `owner`'s global services run on this node. Global services without an owner run on
+    /// all nodes.
     pub fn is_for(&self, owner: &str) -> bool {
         owner.is_empty() || self.owner().is_none_or(|own| own == owner)
     }
@@ -128,23 +131,23 @@ impl Node {
 pub struct PathProblem {
     /// The other node.
     pub peer: String,
-    /// A complete sentence with both nodes and the cause.
+    /// Human-readable description that names both nodes and the cause.
     pub detail: String,
 }
 
-/// The operator's specification of a node.
+/// Operator-defined node settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeSpec {
-    /// Name.
+    /// Optional node name.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Labels.
+    /// User-defined key-value metadata.
     #[serde(deserialize_with = "nullable")]
     pub labels: BTreeMap<String, String>,
-    /// Role.
+    /// Desired role in the cluster.
     pub role: NodeRole,
-    /// Availability.
+    /// Scheduling availability.
     pub availability: Availability,
 }
 
@@ -155,7 +158,7 @@ string_enum! {
     /// Runs tasks.
     #[default]
     Worker = "worker",
-    /// Also takes part in Raft.
+    /// Runs tasks and participates in Raft.
     Manager = "manager",
 }
 
@@ -163,26 +166,26 @@ string_enum! {
     /// Whether a node accepts tasks.
     #[derive(Default)]
     Availability, "availability":
-    /// Accepts new tasks and keeps the present ones.
+    /// Keeps existing tasks and accepts new ones.
     #[default]
     Active = "active",
-    /// Keeps the present tasks, but accepts no new ones.
+    /// Keeps existing tasks but accepts no new ones.
     Pause = "pause",
-    /// Gives up all tasks.
+    /// Evicts existing tasks and accepts no new ones.
     Drain = "drain",
 }
 
-/// A node's description of itself.
+/// Properties that a node reports about itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeDescription {
-    /// Host name.
+    /// The node's hostname.
     pub hostname: String,
-    /// Platform.
+    /// Operating system and CPU architecture.
     pub platform: NodePlatform,
-    /// Its resources.
+    /// Total resource capacity.
     pub resources: NodeResources,
-    /// Engine.
+    /// Engine version and capabilities.
     pub engine: EngineDescription,
     /// Root certificate and issuer.
     #[serde(rename = "TLSInfo", deserialize_with = "nullable")]
@@ -193,13 +196,13 @@ pub struct NodeDescription {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeResources {
-    /// Billionths of a CPU.
+    /// CPU capacity in billionths of a CPU.
     #[serde(rename = "NanoCPUs")]
     pub nano_cpus: i64,
-    /// Bytes.
+    /// Memory capacity in bytes.
     #[serde(rename = "MemoryBytes")]
     pub memory_bytes: i64,
-    /// What else tasks can reserve.
+    /// Generic resources that tasks can reserve.
     #[serde(
         rename = "GenericResources",
         deserialize_with = "nullable",
@@ -208,53 +211,53 @@ pub struct NodeResources {
     pub generic_resources: Vec<crate::service::GenericResource>,
 }
 
-/// The engine of a node.
+/// The version and capabilities of a node's engine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EngineDescription {
-    /// Version.
+    /// Engine release version.
     pub engine_version: String,
     /// Labels of the daemon.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Plug-ins.
+    /// Available plugins.
     #[serde(deserialize_with = "nullable")]
     pub plugins: Vec<EnginePlugin>,
-    /// The devices that its containers can have, by their whole names: `nvidia.com/gpu=0`.
+    /// Fully qualified names of the devices available to containers, such as `nvidia.com/gpu=0`.
     #[serde(rename = "GantryDevices", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<String>,
-    /// The highest cluster feature version that its release supports.
+    /// Highest cluster feature version that the engine supports.
     #[serde(rename = "GantryFeatureVersion", skip_serializing_if = "crate::is_zero")]
     pub feature_version: u32,
-    /// Always true. Managers of feature version 0 refuse jobs unless every node reports it.
+    /// Always true. Managers at feature version 0 reject jobs unless every node sets this flag.
     #[serde(rename = "GantryJobs", skip_serializing_if = "crate::is_zero")]
     pub knows_jobs: bool,
-    /// Always true. Managers of feature version 0 refuse handovers unless every node reports it.
+    /// Always true. Managers at feature version 0 reject handovers unless every node sets this flag.
     #[serde(rename = "GantryHandover", skip_serializing_if = "crate::is_zero")]
     pub knows_handover: bool,
-    /// Where it serves its API (`unix://PATH`, `tcp://HOST:PORT`) and its panel (`https://HOST:PORT`).
+    /// URLs of the API (`unix://PATH`, `tcp://HOST:PORT`) and the dashboard (`https://HOST:PORT`).
     #[serde(
         rename = "GantryAddresses",
         deserialize_with = "nullable",
         skip_serializing_if = "Vec::is_empty"
     )]
     pub addresses: Vec<String>,
-    /// Where it accepts streams from other nodes: `IP:PORT`.
+    /// Address (`IP:PORT`) on which the node accepts streams from other nodes.
     #[serde(rename = "GantryStreamAddr", skip_serializing_if = "String::is_empty")]
     pub stream_addr: String,
 }
 
-/// A plug-in of a node's engine.
+/// An engine plugin.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EnginePlugin {
-    /// `Network`, `Volume`, `Log`.
+    /// Plugin type: `Network`, `Volume` or `Log`.
     pub r#type: String,
-    /// Name.
+    /// Plugin name.
     pub name: String,
 }
 
-/// Root certificate and issuer of certificates, without private data.
+/// Public information about the root CA and the certificate issuer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TlsInfo {
@@ -269,76 +272,76 @@ pub struct TlsInfo {
     pub cert_issuer_public_key: String,
 }
 
-/// The state of a node that the managers observe.
+/// A node's status as observed by the managers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeStatus {
-    /// State.
+    /// Liveness state.
     pub state: NodeState,
     /// The reason for the state.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// Its address.
+    /// The node's IP address.
     #[serde(deserialize_with = "nullable")]
     pub addr: String,
-    /// When the state last changed. The store sets this.
+    /// Time of the last state change. Set by the store.
     #[serde(rename = "GantrySince", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
-    /// Whether it is down and certainly dead, because most other nodes hear nothing from it either.
+    /// Whether the node is confirmed dead: it is down, and most other nodes cannot reach it either.
     #[serde(rename = "GantryGone", skip_serializing_if = "std::ops::Not::not")]
     pub gone: bool,
 }
 
 string_enum! {
-    /// Whether a node answers.
+    /// The liveness state of a node.
     #[derive(Default)]
     NodeState, "state":
-    /// The present leader has not heard from it yet.
+    /// The node has not yet contacted the current leader.
     #[default]
     Unknown = "unknown",
-    /// It missed its heartbeats.
+    /// The node missed its heartbeats.
     Down = "down",
-    /// It answers.
+    /// The node is sending heartbeats.
     Ready = "ready",
-    /// It was asked to leave.
+    /// The node was asked to leave the cluster.
     Disconnected = "disconnected",
 }
 
 string_enum! {
-    /// Whether the leader reaches a manager.
+    /// A manager's reachability from the leader.
     Reachability, "reachability":
-    /// There is no leader that could know.
+    /// Unknown, because the cluster has no leader.
     Unknown = "unknown",
-    /// The leader does not reach it.
+    /// The leader cannot reach the manager.
     Unreachable = "unreachable",
-    /// The leader reaches it.
+    /// The leader can reach the manager.
     Reachable = "reachable",
 }
 
-/// The state of a manager in Raft.
+/// A manager's Raft status.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ManagerStatus {
-    /// Whether it is the leader.
+    /// Whether this manager is the leader.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub leader: bool,
-    /// Whether the leader reaches it; `None`: not recorded yet.
+    /// Reachability from the leader, or `None` if not yet recorded.
     #[serde(with = "empty_as_none")]
     pub reachability: Option<Reachability>,
-    /// Its address: `host:port`.
+    /// Manager address as `host:port`.
     pub addr: String,
 }
 
-/// A window as clients see it (`GET /gantry/maintenance`).
+/// A maintenance window, as returned by `GET /gantry/maintenance`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct WindowView {
-    /// Its name.
+    /// Window name.
     pub name: String,
-    /// Its settings.
+    /// Window settings as key-value pairs.
     pub settings: BTreeMap<String, String>,
-    /// The host names of its nodes.
+    /// Hostnames of the affected nodes.
     pub nodes: Vec<String>,
-    /// Its present or next time; `None` if all are past.
+    /// Current or next occurrence. Unset if all occurrences are in the past.
     pub next: Option<Maintenance>,
 }

@@ -1,4 +1,4 @@
-//! What the cluster tells an external scheduler: offers of resources, and the states of its tasks.
+//! Events for external schedulers: resource offers and task status updates.
 
 use crate::id::NodeId;
 use crate::node::Maintenance;
@@ -7,108 +7,108 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// What a subscriber is told.
+/// An event sent to a subscribed scheduler.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(tag = "Type", rename_all = "lowercase", rename_all_fields = "PascalCase")]
 #[schemars(rename = "SchedulerEvent")]
 pub enum Event {
-    /// The first event.
+    /// The subscription was established. This is always the first event.
     Subscribed {
         /// All tasks that the scheduler has not acknowledged.
         tasks: Vec<Report>,
     },
-    /// There is room.
+    /// Resources are available on a node.
     Offer(Offer),
-    /// An offer is no longer good.
+    /// An offer was withdrawn.
     Rescind {
-        /// Its id.
+        /// Offer ID.
         #[serde(rename = "ID")]
         id: String,
-        /// Why.
+        /// Reason the offer was withdrawn.
         reason: &'static str,
     },
-    /// A task has a new state.
+    /// A task changed state.
     Update(Report),
-    /// The manager still reaches a leader.
+    /// A keepalive, which confirms that the manager can still reach a leader.
     Heartbeat,
-    /// The subscription ends. This is the last event.
+    /// The subscription was terminated. This is always the last event.
     Error {
-        /// Why.
+        /// Reason for the termination.
         reason: String,
     },
 }
 
-/// Room on one node.
+/// An offer of free capacity on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Offer {
-    /// Its id.
+    /// Offer ID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// The id of the node.
+    /// Node ID.
     #[serde(rename = "NodeID")]
     pub node_id: NodeId,
-    /// Its host name.
+    /// Node hostname.
     pub hostname: String,
-    /// Its labels.
+    /// Node labels.
     pub labels: BTreeMap<String, String>,
-    /// Billionths of a CPU.
+    /// Offered CPU capacity in billionths of a CPU.
     #[serde(rename = "NanoCPUs")]
     pub nano_cpus: i64,
-    /// Bytes.
+    /// Offered memory in bytes.
     pub memory_bytes: i64,
     /// Whether the node is reserved for the subscriber's owner.
     pub reserved: bool,
-    /// The node's next maintenance.
+    /// The node's next maintenance window.
     pub maintenance: Option<Maintenance>,
-    /// When it is rescinded at the latest.
+    /// Expiration time. The offer may be rescinded earlier.
     #[schemars(with = "crate::time::Time")]
     pub expires: Timestamp,
 }
 
-/// The state of a task.
+/// A status update for an externally scheduled task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 #[schemars(rename = "SchedulerTask")]
 pub struct Report {
-    /// The name that the scheduler has given it.
+    /// Task name assigned by the scheduler.
     pub name: String,
-    /// The name of its job, which has its log.
+    /// Name of the job that runs the task and holds its logs.
     pub job: String,
-    /// How far it is.
+    /// Current state.
     pub state: Progress,
-    /// Its node, once it has one.
+    /// Node ID; empty until the task is assigned.
     #[serde(rename = "NodeID")]
     pub node_id: NodeId,
-    /// The exit code of its program.
+    /// Exit code of the process.
     pub exit_code: Option<i64>,
-    /// What it waits for, or why it has not finished.
+    /// Reason the task is waiting or did not complete.
     pub reason: String,
 }
 
-/// How far a task is.
+/// The state of an externally scheduled task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "SchedulerTaskState")]
 pub enum Progress {
-    /// It waits for its room.
+    /// The task is waiting for capacity.
     Pending,
-    /// Its node prepares it.
+    /// The node is preparing the task.
     Starting,
-    /// Its program runs.
+    /// The process is running.
     Running,
-    /// Its program has ended without an error.
+    /// The process exited successfully.
     Finished,
-    /// Its program has failed, has taken too long, or could not be started.
+    /// The process failed, timed out or could not be started.
     Failed,
-    /// Somebody has stopped it.
+    /// The task was stopped on request.
     Killed,
-    /// It got no room, had to give it back, or its node is gone. Another try may succeed.
+    /// The task could not be placed, was preempted, or lost its node. A retry may succeed.
     Lost,
 }
 
 impl Progress {
-    /// Whether nothing follows.
+    /// Returns whether the state is terminal.
     pub fn has_ended(self) -> bool {
         self > Self::Running
     }

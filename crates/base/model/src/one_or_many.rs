@@ -1,9 +1,14 @@
-//! Lists that are written as null if they are empty, and as a single value if they have one item. Older
-//! versions had a single value in these fields. They can still read lists with at most one item.
+//! Serde adapter that writes an empty list as `null` and a one-element list as a bare value.
+//!
+//! Older releases stored a single value in these fields, so they can still read lists of up to one element.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Reads null, one value, or a list.
+/// Deserializes `null`, a single value or a list.
+///
+/// # Errors
+///
+/// Fails if the input is not `null`, a `T` or a list of `T`.
 pub fn deserialize<'de, D, T>(source: D) -> Result<Vec<T>, D::Error>
 where
     D: Deserializer<'de>,
@@ -22,7 +27,11 @@ where
     })
 }
 
-/// Writes null, one value, or a list.
+/// Serializes `list` as `null`, a single value or a list, depending on its length.
+///
+/// # Errors
+///
+/// Propagates errors from the serializer.
 pub fn serialize<S: Serializer, T: Serialize>(list: &[T], target: S) -> Result<S::Ok, S::Error> {
     match list {
         [] => target.serialize_none(),

@@ -1,10 +1,9 @@
-//! A node's data about the cluster's networks: members, services and the routing mesh.
+//! A node's view of the cluster networks: endpoints, services and the routing mesh.
 //!
-//! The planner creates it for each node, and the node's network layer makes the kernel match it. Addresses
-//! are in lists, because a network can have IPv4 addresses, IPv6 addresses, or both. Then IPv4 comes first.
+//! The planner computes this state for each node, and the node's network layer reconciles the kernel with it.
+//! Addresses are lists because a network can use IPv4, IPv6 or both, with IPv4 first.
 //!
-//! Unchanged parts of successive states are the same object in memory. So a copy costs little, and a
-//! comparison next to nothing.
+//! Successive states share their unchanged parts in memory, so cloning and comparing them is cheap.
 
 pub mod change;
 
@@ -17,15 +16,15 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Everything that one node needs to know about cluster networks: the networks of its own containers, with
-/// their members on all nodes, and the routing mesh.
+/// The desired cluster network state of one node: the routing mesh and the networks used by local containers,
+/// including their endpoints on all nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverlayState {
-    /// This node.
+    /// ID of this node.
     pub node_id: NodeId,
     /// This node's own tunnel endpoint address.
     pub node_address: IpAddr,
-    /// Networks.
+    /// Overlay networks used by this node's containers.
     #[serde(default)]
     pub networks: Vec<Shared<OverlayNetwork>>,
     /// The routing mesh; `None` while the cluster has none.
@@ -36,29 +35,29 @@ pub struct OverlayState {
 /// One overlay network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverlayNetwork {
-    /// Id.
+    /// Network ID.
     pub id: NetworkId,
-    /// Name.
+    /// Network name.
     pub name: String,
     /// VXLAN network identifier.
     pub vni: u32,
-    /// Its subnets, one in each family.
+    /// Subnets, one per IP family.
     #[serde(rename = "subnet", with = "one_or_many")]
     pub subnets: Vec<Subnet>,
-    /// The default gateways of its containers, one in each subnet. Every node's bridge for this network has
-    /// the same addresses. They answer only on their own node, because no tunnel entry leads to them.
+    /// Default gateways, one per subnet. Every node assigns the same addresses to its bridge for this
+    /// network. They are reachable only locally, because no tunnel entry points to them.
     #[serde(rename = "gateway", with = "one_or_many")]
     pub gateways: Vec<IpAddr>,
     /// MTU, if the user set one. The default is the underlay's minus 50.
     #[serde(default)]
     pub mtu: Option<u32>,
-    /// Whether it has no connection to the outside.
+    /// Whether the network is isolated from external networks.
     #[serde(default)]
     pub internal: bool,
-    /// All members, on all nodes.
+    /// Endpoints on all nodes.
     #[serde(default)]
     pub endpoints: Vec<Shared<OverlayEndpoint>>,
-    /// Services.
+    /// Services attached to the network.
     #[serde(default)]
     pub services: Vec<Shared<ServiceVip>>,
 }
@@ -69,43 +68,41 @@ pub struct OverlayEndpoint {
     /// Addresses in the network.
     #[serde(rename = "address", with = "one_or_many")]
     pub addresses: Vec<IpAddr>,
-    /// Tunnel endpoint address of its node.
+    /// Tunnel endpoint address of the container's node.
     pub node_address: IpAddr,
-    /// DNS names for these addresses (container name, short id, aliases).
+    /// DNS names for these addresses (container name, short ID, aliases).
     #[serde(default)]
     pub names: Vec<String>,
 }
 
-/// A service in one network.
+/// A service's virtual IPs and backends on one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceVip {
-    /// Id of the service.
+    /// Service ID.
     pub service_id: ServiceId,
     /// Name of the service. `tasks.NAME` resolves to the backends' addresses.
     pub name: String,
-    /// More names.
+    /// Additional DNS names.
     #[serde(default)]
     pub aliases: Vec<String>,
-    /// Virtual addresses. There are none with `endpoint_mode: dnsrr`, where the name resolves to the
-    /// backends.
+    /// Virtual IPs. Empty with `endpoint_mode: dnsrr`, where the name resolves directly to the backends.
     #[serde(rename = "vip", with = "one_or_many")]
     pub vips: Vec<IpAddr>,
     /// Addresses of the tasks that accept requests.
     #[serde(default)]
     pub backends: Vec<IpAddr>,
-    /// Addresses of the tasks that were told to stop but still run. They get no new requests, and finish the
-    /// open ones.
+    /// Addresses of draining tasks, which finish in-flight requests but receive no new ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leaving: Vec<IpAddr>,
-    /// Whether connections wait for a task while there is none. Each node's router takes them.
+    /// Whether each node's reverse proxy holds connections while the service has no tasks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wakes: bool,
 }
 
-/// The routing mesh: the ports that every node answers on, and the addresses of their tasks.
+/// The routing mesh: the ports published on every node and the tasks behind them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IngressState {
-    /// VXLAN network identifier of the mesh. No network with containers has it.
+    /// VXLAN network identifier reserved for the mesh. No container network uses it.
     pub vni: u32,
     /// All nodes of the cluster, including this one.
     pub nodes: Vec<MeshNode>,
@@ -117,27 +114,26 @@ pub struct IngressState {
 /// One node of the mesh.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeshNode {
-    /// Id of the node.
+    /// Node ID.
     pub id: NodeId,
-    /// Host name, for messages.
+    /// Hostname, for diagnostics.
     #[serde(default)]
     pub hostname: String,
-    /// Number of the node, 1 to 254. It is unique in the cluster, and does not change while the node belongs
-    /// to it.
+    /// Node index, 1 to 254. It is unique in the cluster and stable while the node is a member.
     pub index: u16,
     /// Tunnel endpoint address.
     pub address: IpAddr,
 }
 
-/// The network for mesh addresses: the benchmark range of RFC 2544, which no real host uses.
+/// IPv4 pool for mesh addresses. It lies in the RFC 2544 benchmarking range, which real hosts do not use.
 pub const MESH_POOL: Subnet = Subnet::from_ipv4(Ipv4Addr::new(198, 18, 0, 0), 16);
 
-/// The same for IPv6: a unique local network (RFC 4193) whose global id spells `gantr`.
+/// IPv6 pool for mesh addresses: a unique local prefix (RFC 4193) whose global ID spells `gantr`.
 pub const MESH_POOL_6: Subnet = Subnet::from_ipv6(Ipv6Addr::new(0xfd67, 0x616e, 0x7472, 0, 0, 0, 0, 0), 48);
 
 impl MeshNode {
-    /// The node's mesh addresses in the pool's family. Address *i* of this network means "this node, entered
-    /// at node *i*".
+    /// Returns this node's prefix within `pool`. Address *i* in the prefix is used for traffic to this node
+    /// that entered the mesh at node *i*.
     pub fn prefix(&self, pool: Subnet) -> Subnet {
         let (prefix, host_bits) = match pool.family() {
             IpFamily::V4 => (24, 8),
@@ -147,12 +143,12 @@ impl MeshNode {
         Subnet::new(first.unwrap_or(pool.address()), prefix)
     }
 
-    /// The mesh address at which entry node `entry` reaches this node.
+    /// Returns the mesh address at which the entry node `entry` reaches this node.
     pub fn entered_at(&self, entry: &Self, pool: Subnet) -> IpAddr {
         self.prefix(pool).nth(u128::from(entry.index.min(255))).unwrap_or(pool.address())
     }
 
-    /// The node's own address in the mesh. It is the next hop of routes to the node, and the target of
+    /// Returns the node's own mesh address, which is the next hop for routes to the node and the target of
     /// probes.
     pub fn gateway(&self, pool: Subnet) -> IpAddr {
         self.entered_at(self, pool)
@@ -175,7 +171,7 @@ pub enum Transport {
 }
 
 impl Transport {
-    /// Parses `tcp`, `udp` or `sctp`. The empty text means TCP.
+    /// Parses `tcp`, `udp` or `sctp`. An empty string means TCP.
     pub fn parse(text: &str) -> Option<Self> {
         match text.to_ascii_lowercase().as_str() {
             "" | "tcp" => Some(Self::Tcp),
@@ -185,7 +181,7 @@ impl Transport {
         }
     }
 
-    /// Protocol number in the IP header.
+    /// Returns the IP protocol number.
     pub fn number(self) -> u8 {
         match self {
             Self::Tcp => 6,
@@ -205,29 +201,29 @@ impl fmt::Display for Transport {
     }
 }
 
-/// The TCP port at which each node's router takes connections to services without a task. VXLAN has the same number for
-/// UDP, so no service publishes it.
+/// TCP port on which each node's reverse proxy accepts connections for services without tasks. It matches
+/// VXLAN's UDP port number, so no service publishes it.
 pub const WAKE_PORT: u16 = 4789;
 
 /// One published port of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IngressPort {
-    /// Port on every node.
+    /// Port published on every node.
     pub published: u16,
-    /// Protocol.
+    /// Transport protocol.
     pub protocol: Transport,
-    /// Port of the container.
+    /// Container port.
     pub target: u16,
-    /// The only address of a node at which it answers; `None` means all.
+    /// Host address to which the port is restricted, or `None` for all addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_ip: Option<IpAddr>,
     /// Tasks that accept requests.
     #[serde(default)]
     pub tasks: Vec<IngressTask>,
-    /// Tasks that were told to stop but still run, as in [`ServiceVip::leaving`].
+    /// Draining tasks, as in [`ServiceVip::leaving`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leaving: Vec<IngressTask>,
-    /// Whether connections wait for a task while there is none, as in [`ServiceVip::wakes`].
+    /// Whether connections are held while the service has no tasks, as in [`ServiceVip::wakes`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wakes: bool,
 }
@@ -235,10 +231,10 @@ pub struct IngressPort {
 /// One task behind a published port.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct IngressTask {
-    /// Id of its node.
+    /// ID of the node that runs the task.
     pub node: NodeId,
-    /// Addresses at which that node reaches its container through one of its bridges. They belong to an
-    /// overlay network (possibly `ingress`) or bridge network that gives the container its default gateway.
+    /// Container addresses that the task's node can reach through a local bridge. They belong to the overlay
+    /// (possibly `ingress`) or bridge network that provides the container's default gateway.
     #[serde(rename = "address", with = "one_or_many")]
     pub addresses: Vec<IpAddr>,
 }
@@ -264,7 +260,7 @@ mod tests {
         assert_eq!(entered(254, 10, MESH_POOL_6), "fd67:616e:7472:fe::a");
     }
 
-    /// The files on a node's disk and its assignment outlive the program that wrote them.
+    /// Persisted node state and assignments must remain readable across releases.
     #[test]
     fn one_address_of_each_thing_is_written_as_it_always_was() {
         let old = serde_json::json!({

@@ -1,4 +1,4 @@
-//! Platforms: the operating system, processor architecture and variant that an image needs.
+//! Image platforms: operating system, CPU architecture and variant.
 
 use crate::nullable;
 use schemars::JsonSchema;
@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Why a text is not a valid platform. Clients look for the words between the colons, which are containerd's.
+/// The error returned for an invalid platform. The message includes containerd's wording because clients
+/// match on it.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 #[error(
     "invalid platform {text:?}: unknown operating system or architecture: invalid argument: expected os/architecture or \
@@ -16,11 +17,11 @@ pub struct InvalidPlatform {
     text: String,
 }
 
-/// Operating system, architecture and variant in Go's words (`linux`, `amd64`, `v7`), normalised. Serialises
-/// in the form of an OCI image index.
+/// An operating system, architecture and variant, normalized to Go's names (`linux`, `amd64`, `v7`).
+/// Serializes as in an OCI image index.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Platform {
-    /// Processor architecture: `amd64`, `arm64`, `arm`, `386`, `riscv64` …
+    /// CPU architecture, such as `amd64`, `arm64`, `arm`, `386` or `riscv64`.
     pub architecture: String,
     /// Operating system: `linux`.
     pub os: String,
@@ -30,7 +31,7 @@ pub struct Platform {
 }
 
 impl Platform {
-    /// A platform with these parts. Other spellings (`x86_64`, `aarch64`, `armhf`) are normalised.
+    /// Creates a platform, normalizing aliases such as `x86_64`, `aarch64` and `armhf`.
     pub fn new(os: &str, architecture: &str, variant: Option<&str>) -> Platform {
         let os = match os.to_ascii_lowercase().as_str() {
             "macos" => "darwin".to_owned(),
@@ -42,7 +43,7 @@ impl Platform {
         Platform { architecture, os, variant }
     }
 
-    /// The platform that this program was built for.
+    /// Returns the platform that this executable was built for.
     pub fn host() -> Platform {
         let architecture = match std::env::consts::ARCH {
             "x86" => "386",
@@ -53,8 +54,13 @@ impl Platform {
         Platform::new(std::env::consts::OS, architecture, None)
     }
 
-    /// Parses `os/architecture[/variant]`, or only an operating system or an architecture. Missing parts are
-    /// the host's.
+    /// Parses `os/architecture[/variant]`, or a lone operating system or architecture. Missing components
+    /// default to the host's.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a component is malformed, there are more than three, or a lone component is not a known
+    /// operating system or architecture.
     pub fn parse(text: &str) -> Result<Platform, InvalidPlatform> {
         let invalid = || InvalidPlatform { text: text.chars().take(100).collect() };
         let parts: Vec<&str> = text.split('/').collect();
@@ -75,17 +81,18 @@ impl Platform {
         }
     }
 
-    /// How well `candidate` fits if `self` is wanted. 0 is an exact match, greater numbers are worse, and
-    /// `None` means that it does not run. A 32-bit ARM machine also runs older variants. A wanted platform
-    /// without a variant accepts any.
+    /// Ranks `candidate` against this platform: 0 is an exact match, higher is worse, and `None` is
+    /// incompatible.
+    ///
+    /// A 32-bit ARM platform also accepts older variants. A platform without a variant accepts any variant.
     pub fn rank(&self, candidate: &Platform) -> Option<u32> {
         if self.os != candidate.os || self.architecture != candidate.architecture {
             return None;
         }
         match (level(&self.variant), level(&candidate.variant)) {
             _ if self.variant == candidate.variant => Some(0),
-            // Without a variant in the index, it is the baseline, which every machine of this architecture
-            // runs.
+            // A candidate without a variant targets the baseline, which runs on every machine of this
+            // architecture.
             (_, None) if candidate.variant.is_none() => Some(50),
             (Some(wanted), Some(offered)) if offered <= wanted => Some(wanted - offered),
             (None, Some(offered)) if self.variant.is_none() => Some(offered),
@@ -103,7 +110,7 @@ fn normal_architecture(architecture: &str, variant: Option<String>) -> (String, 
     match architecture {
         "x86_64" | "x86-64" | "amd64" => ("amd64".to_owned(), variant.clone().filter(|v| v != "v1")),
         "i386" | "i486" | "i586" | "i686" | "386" => ("386".to_owned(), None),
-        // v8 is the only variant of the baseline, and most indexes leave it out.
+        // v8 is the baseline variant, and most indexes omit it.
         "aarch64" | "arm64" => ("arm64".to_owned(), variant.clone().filter(|v| v != "v8" && v != "8")),
         "armhf" => ("arm".to_owned(), Some("v7".to_owned())),
         "armel" => ("arm".to_owned(), Some("v6".to_owned())),
@@ -156,14 +163,14 @@ impl FromStr for Platform {
     }
 }
 
-/// A platform in the form of the cluster API.
+/// A platform as represented in the swarm API.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NodePlatform {
-    /// `x86_64`.
+    /// CPU architecture, such as `x86_64`.
     #[serde(rename = "Architecture", deserialize_with = "nullable")]
     pub architecture: String,
-    /// `linux`.
+    /// Operating system, such as `linux`.
     #[serde(rename = "OS", deserialize_with = "nullable")]
     pub os: String,
 }

@@ -1,19 +1,19 @@
-//! The first bytes of a connection that a proxy passes on as it is: who has sent it (PROXY protocol 2, for TCP).
+//! PROXY protocol version 2 headers, which convey the client address of a proxied TCP connection.
 
 use crate::subnet::to_bits;
 use std::net::{IpAddr, SocketAddr};
 
 const SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
-/// Version 2, a connection of somebody else.
+/// Version 2 with the `PROXY` command.
 const PROXY: u8 = 0x21;
 const TCP4: u8 = 0x11;
 const TCP6: u8 = 0x21;
-/// The length for IPv4.
+/// Header length for IPv4.
 const MIN_HEADER_LEN: usize = 16 + 12;
-/// The length for IPv6.
+/// Maximum header length, which is the length for IPv6.
 pub const MAX_HEADER_LEN: usize = 16 + 36;
 
-/// The bytes for a connection.
+/// Encodes the header for a connection from `client` to `server`.
 pub fn encode(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
     let ports = [client.port().to_be_bytes(), server.port().to_be_bytes()].concat();
     let (kind, addresses) = match (client.ip().to_canonical(), server.ip().to_canonical()) {
@@ -24,18 +24,18 @@ pub fn encode(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
     [&SIGNATURE[..], &[PROXY, kind], &length, &addresses, &ports].concat()
 }
 
-/// What the first bytes of a connection are.
+/// The result of parsing the start of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ParsedHeader {
-    /// The client, and the length of what says so.
+    /// A complete header: the client address and the header length.
     Client(IpAddr, usize),
-    /// More bytes are needed to know it.
+    /// More bytes are needed.
     Unknown,
-    /// Something else: the client's own words.
+    /// Application data rather than a PROXY header.
     Other,
 }
 
-/// Looks at the first bytes of a connection.
+/// Parses a PROXY header from the first bytes of a connection.
 pub fn read(bytes: &[u8]) -> ParsedHeader {
     let seen = bytes.len().min(SIGNATURE.len());
     if bytes[..seen] != SIGNATURE[..seen] {
@@ -49,7 +49,7 @@ pub fn read(bytes: &[u8]) -> ParsedHeader {
     }
 }
 
-/// The client of a preface with this length. Its address comes first.
+/// Extracts the client address, which is the first address in a header of `length` bytes.
 fn client<const N: usize>(bytes: &[u8], length: usize) -> ParsedHeader
 where
     IpAddr: From<[u8; N]>,

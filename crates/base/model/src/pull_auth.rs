@@ -16,7 +16,7 @@ impl PullAuth {
         Self(header.into())
     }
 
-    /// The header's value. It is secret.
+    /// Returns the header value, which must be kept secret.
     pub fn header(&self) -> &str {
         &self.0
     }

@@ -1,6 +1,7 @@
-//! Quality classes: what the tasks of a service are promised, and what they get at most (docs/classes.md).
+//! QoS classes: resource guarantees and limits for a service's tasks (docs/classes.md).
 //!
-//! A service names its class by a label. The managers copy the class's numbers into its template, so tasks and nodes need nothing else.
+//! A service selects its class with a label. Managers copy the class's values into the task template, so
+//! nodes never need to look up the class.
 
 use crate::generic_resource::GenericResource;
 use crate::names::InvalidName;
@@ -13,117 +14,119 @@ use std::fmt::{self, Display};
 use std::num::ParseIntError;
 use std::time::Duration;
 
-/// The label with the name of a class: on a service that has it, and on the config that defines it. There `LABEL.KEY` is a setting.
+/// Label that holds a QoS class name, both on services that use the class and on the config that defines it.
+/// On the config, `LABEL.KEY` labels hold the settings.
 pub const LABEL: &str = "gantry.class";
-/// The longest name. With its prefix it is the name of a config.
+/// Maximum length of a class name, which must form a valid config name when prefixed.
 const MAX_NAME_LEN: usize = 50;
-/// The generic resources by which the scheduler reserves the two directions of a node's link, in kbit a second.
+/// Generic resource kinds that the scheduler uses to reserve inbound and outbound bandwidth, in kbit/s.
 const RESOURCES: [&str; 2] = ["network-in-kbit", "network-out-kbit"];
-/// The classes that every cluster has, unless it defines them otherwise.
+/// Built-in classes, which a cluster may override.
 const BUILT_IN: [(&str, [(&str, &str); 2]); 2] = [
     ("gold", [("cpu-shares", "4096"), ("network-priority", "high")]),
     ("best-effort", [("cpu-shares", "64"), ("network-priority", "low")]),
 ];
 
 string_enum! {
-    /// Who gets the part of a link that is promised to nobody.
+    /// A task's priority for bandwidth that is not covered by guarantees.
     #[derive(Default)]
     Priority, "priority":
-    /// Before all others.
+    /// Served before all other traffic.
     High = "high",
-    /// Together with containers without a class.
+    /// The same priority as containers without a QoS class.
     #[default]
     Normal = "normal",
-    /// When nobody else wants it.
+    /// Uses only otherwise idle bandwidth.
     Low = "low",
 }
 
-/// One direction of the network, in bits a second. Zero means none.
+/// Bandwidth settings for one direction, in bits per second. Zero means unset.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Bandwidth {
-    /// The part of the node's link that each task can always have.
+    /// Bandwidth on the node's link that is guaranteed to each task.
     pub promised: u64,
-    /// The most on each of its networks.
+    /// Maximum bandwidth on each of the task's networks.
     pub limit: u64,
 }
 
-/// What a class says about the network.
+/// The network settings of a QoS class.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkQos {
-    /// To the task.
+    /// Inbound bandwidth.
     pub inward: Bandwidth,
-    /// From the task.
+    /// Outbound bandwidth.
     pub outward: Bandwidth,
-    /// Its claim to the rest.
+    /// Priority for bandwidth beyond the guarantee.
     pub priority: Priority,
 }
 
 impl NetworkQos {
-    /// Whether it promises or limits anything. A priority counts only where it can.
+    /// Returns whether any bandwidth guarantee or limit is set. The priority is best-effort and is not
+    /// considered.
     pub fn has_numbers(&self) -> bool {
         (self.inward, self.outward) != Default::default()
     }
 }
 
-/// A class. Zero means that it says nothing about that.
+/// A parsed QoS class. Zero means that a setting is unset.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct QosClass {
-    /// Its name.
+    /// Class name.
     pub name: String,
-    /// The network.
+    /// Network guarantees, limits and priority.
     #[serde(skip_serializing_if = "is_zero")]
     pub network: NetworkQos,
-    /// The most bytes in a second that are read from each disk, and that are written.
+    /// Per-disk limit in bytes per second, applied separately to reads and writes.
     #[serde(skip_serializing_if = "is_zero")]
     pub disk_rate: u64,
-    /// The same for operations.
+    /// Per-disk limit in operations per second, applied separately to reads and writes.
     #[serde(rename = "DiskIOps", skip_serializing_if = "is_zero")]
     pub disk_iops: u64,
-    /// Microseconds. While its operations take longer, the kernel slows the others down.
+    /// Disk latency target in microseconds. While it is exceeded, the kernel throttles other workloads.
     #[serde(skip_serializing_if = "is_zero")]
     pub disk_latency: u64,
-    /// Its weight at the processors. Others have 1024.
+    /// Relative CPU weight. Other containers have a weight of 1024.
     #[serde(rename = "CPUShares", skip_serializing_if = "is_zero")]
     pub cpu_shares: u64,
-    /// So many bytes of its memory are reclaimed last.
+    /// Bytes of memory that the kernel reclaims only as a last resort.
     #[serde(skip_serializing_if = "is_zero")]
     pub memory_protection: u64,
 }
 
-/// A class as users write it.
+/// The user-supplied definition of a QoS class.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct QosClassSpec {
-    /// Its name.
+    /// Class name.
     pub name: String,
-    /// Its settings.
+    /// Settings as key-value pairs.
     pub settings: BTreeMap<String, String>,
-    /// Whether no user has defined it. Only answers have this.
+    /// Whether the class is built in rather than user-defined. Set only in responses.
     pub is_built_in: bool,
-    /// The services that have it. Only answers have this.
+    /// Services that use the class. Set only in responses.
     pub services: Vec<String>,
 }
 
-/// Why settings are no class.
+/// The error returned for an invalid QoS class definition.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid class {name}: {key}: {reason}")]
+#[error("invalid QoS class {name}: {key}: {reason}")]
 pub struct InvalidQosClass {
-    /// The class.
+    /// Class name.
     pub name: String,
-    /// The setting, or `name`.
+    /// Key of the invalid setting, or `name` if the class name is invalid.
     pub key: String,
-    /// What is wrong with it.
+    /// The reason the value was rejected.
     pub reason: InvalidSetting,
 }
 
-/// Why the name or a setting of a class is invalid.
+/// The error returned for an invalid QoS class name or setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSetting {
-    /// No setting has the key.
-    #[error("there is no such setting; see `gantry qos-class create --help`")]
+    /// The setting key is unknown.
+    #[error("unknown setting; see `gantry qos-class create --help`")]
     Unknown,
     /// The name of the class is invalid.
     #[error(transparent)]
@@ -144,15 +147,15 @@ pub enum InvalidSetting {
     #[error(transparent)]
     Priority(#[from] UnknownVariant),
     /// The value is outside this range.
-    #[error("it must be {0}")]
+    #[error("must be {0}")]
     OutOfRange(&'static str),
     /// The guaranteed bandwidth with this key exceeds its limit.
-    #[error("it is more than {0}-limit")]
+    #[error("must not exceed {0}-limit")]
     AboveLimit(&'static str),
 }
 
 impl QosClassSpec {
-    /// The classes that every cluster has.
+    /// Returns the built-in classes.
     pub fn built_in() -> impl Iterator<Item = Self> {
         BUILT_IN.into_iter().map(|(name, settings)| Self {
             name: name.to_owned(),
@@ -162,7 +165,12 @@ impl QosClassSpec {
         })
     }
 
-    /// Reads and checks the settings.
+    /// Parses and validates the settings.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name is invalid, a setting is unknown, malformed or out of range, or a bandwidth
+    /// guarantee exceeds its limit.
     pub fn to_qos_class(&self) -> Result<QosClass, InvalidQosClass> {
         let refuse = |key: &str, reason: InvalidSetting| InvalidQosClass {
             name: self.name.clone(),
@@ -208,18 +216,18 @@ impl QosClass {
             "network-out-limit" => self.network.outward.limit = bits()?,
             "network-priority" => self.network.priority = text.parse()?,
             "disk-rate" => self.disk_rate = within(size::parse(text), 4 << 10, 1 << 40, "from 4k to 1t")?,
-            "disk-iops" => self.disk_iops = within(text.parse::<u64>(), 2, 1 << 30, "a number from 2 on")?,
+            "disk-iops" => self.disk_iops = within(text.parse::<u64>(), 2, 1 << 30, "from 2 to 1073741824")?,
             "disk-latency" => self.disk_latency = within(micros(), 10, 10_000_000, "from 10us to 10s")?,
             "cpu-shares" => self.cpu_shares = within(text.parse::<u64>(), 2, 262_144, "from 2 to 262144")?,
             "memory-protection" => {
-                self.memory_protection = within(size::parse(text), 4 << 20, 1 << 50, "4m at least")?
+                self.memory_protection = within(size::parse(text), 4 << 20, 1 << 50, "at least 4m")?
             }
             _ => return Err(InvalidSetting::Unknown),
         }
         Ok(())
     }
 
-    /// What the scheduler reserves of a node's link.
+    /// Returns the bandwidth guarantees as generic resources for the scheduler to reserve.
     pub fn reservations(&self) -> impl Iterator<Item = GenericResource> {
         let promised =
             RESOURCES.into_iter().zip([self.network.inward.promised, self.network.outward.promised]);
@@ -229,44 +237,44 @@ impl QosClass {
     }
 }
 
-/// What a node offers that can promise so many bits a second in each direction.
+/// Returns the generic resources of a node that can guarantee `bits` per second in each direction.
 pub fn offers(bits: u64) -> [GenericResource; 2] {
     RESOURCES.map(|kind| GenericResource::discrete(kind, (bits / 1000).cast_signed()))
 }
 
-/// Whether a kind of generic resource is a direction of a node's link.
+/// Returns whether a generic resource kind represents a node's network bandwidth.
 pub fn is_link(kind: &str) -> bool {
     RESOURCES.contains(&kind)
 }
 
-/// What a container uses now, beside what its class says.
+/// A container's current resource usage and its QoS class.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct QosClassUsage {
-    /// Its class.
+    /// The container's QoS class.
     pub class: QosClass,
-    /// Bits a second that arrive.
+    /// Inbound traffic in bits per second.
     pub inward: u64,
-    /// Bits a second that it sends.
+    /// Outbound traffic in bits per second.
     pub outward: u64,
-    /// Bytes a second that it reads from disks or writes, whichever is more.
+    /// Disk read or write rate, whichever is higher, in bytes per second.
     pub disk_rate: u64,
-    /// The same for operations.
+    /// Disk read or write rate, whichever is higher, in operations per second.
     #[serde(rename = "DiskIOps")]
     pub disk_iops: u64,
-    /// The processors that it keeps busy.
+    /// CPU usage, in CPUs.
     #[serde(rename = "CPUs")]
     pub cpus: f64,
-    /// Bytes of memory.
+    /// Memory usage in bytes.
     pub memory: u64,
 }
 
-/// One part for each thing of which the class speaks: `out 12mbit (promised 50mbit, limit 100mbit)`.
+/// Shows each resource that the class configures, such as `out 12mbit (guaranteed 50mbit, limit 100mbit)`.
 impl Display for QosClassUsage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let part = |what: &str, used: u64, promised: u64, limit: u64, show: fn(u64) -> String| {
             let said =
-                [("promised", promised), ("limit", limit)].into_iter().filter(|(_, number)| *number > 0);
+                [("guaranteed", promised), ("limit", limit)].into_iter().filter(|(_, number)| *number > 0);
             let said: Vec<String> = said.map(|(word, number)| format!("{word} {}", show(number))).collect();
             (!said.is_empty()).then(|| format!("{what} {} ({})", show(used), said.join(", ")))
         };
@@ -305,14 +313,14 @@ mod tests {
     fn wrong_settings_are_refused_with_their_key() {
         assert!(QosClassSpec::built_in().all(|spec| spec.to_qos_class().is_ok()));
         for (text, error) in [
-            ("network-in=2mbit network-in-limit=1mbit", "network-in: it is more than network-in-limit"),
+            ("network-in=2mbit network-in-limit=1mbit", "network-in: must not exceed network-in-limit"),
             ("network-out=10", "network-out: invalid rate"),
             ("network-priority=first", "network-priority: invalid priority"),
-            ("cpu-shares=1", "cpu-shares: it must be from 2"),
-            ("disk-latency=0", "disk-latency: it must be from 10us"),
-            ("gpu=1", "gpu: there is no such setting"),
+            ("cpu-shares=1", "cpu-shares: must be from 2"),
+            ("disk-latency=0", "disk-latency: must be from 10us"),
+            ("gpu=1", "gpu: unknown setting"),
         ] {
-            assert!(class(text).unwrap_err().starts_with(&format!("invalid class c: {error}")), "{text}");
+            assert!(class(text).unwrap_err().starts_with(&format!("invalid QoS class c: {error}")), "{text}");
         }
     }
 
@@ -332,7 +340,7 @@ mod tests {
         };
         assert_eq!(
             used.to_string(),
-            "out 12mbit (promised 50mbit, limit 1gbit), memory 1.5MiB (promised 64.0MiB)"
+            "out 12mbit (guaranteed 50mbit, limit 1gbit), memory 1.5MiB (guaranteed 64.0MiB)"
         );
     }
 }

@@ -1,13 +1,17 @@
-//! Rates of networks, in the form of tc(8): `500kbit`, `10mbit`, `1.5gbit`. A unit is a power of 1000.
+//! Network rates in tc(8) notation: `500kbit`, `10mbit`, `1.5gbit`. Units are powers of 1000.
 
 const UNITS: [(&str, u64); 4] = [("gbit", 1_000_000_000), ("mbit", 1_000_000), ("kbit", 1_000), ("bit", 1)];
 
-/// Why a text is not a valid rate.
+/// The error returned for an invalid network rate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid rate {0:?}: expected from 8kbit to 1000gbit, such as 500kbit or 10mbit")]
+#[error("invalid rate {0:?}: expected a value from 8kbit to 1000gbit, such as 500kbit or 10mbit")]
 pub struct InvalidRate(String);
 
-/// Parses a rate into bits a second. The unit is required, because a bare number means bytes to some and bits to others.
+/// Parses a rate into bits per second. The unit is required because a bare number could mean bits or bytes.
+///
+/// # Errors
+///
+/// Fails if the rate is malformed, has no unit, or is outside the range `8kbit` to `1000gbit`.
 pub fn parse(text: &str) -> Result<u64, InvalidRate> {
     let lower = text.to_ascii_lowercase();
     let bits = UNITS.iter().find_map(|(unit, factor)| {
@@ -17,7 +21,7 @@ pub fn parse(text: &str) -> Result<u64, InvalidRate> {
     bits.map(|bits| bits.round() as u64).ok_or_else(|| InvalidRate(text.to_owned()))
 }
 
-/// Prints bits a second, with one decimal at most.
+/// Formats a rate in bits per second with at most one decimal place.
 pub fn format(bits: u64) -> String {
     let (unit, factor) = UNITS.into_iter().find(|(_, factor)| bits >= *factor).unwrap_or(("bit", 1));
     let number = format!("{:.1}", bits as f64 / factor as f64);

@@ -1,5 +1,4 @@
-//! References: the names of images. They consist of registry domain, repository path, tag and digest, with
-//! the grammar of Docker and OCI.
+//! Image references in the Docker and OCI grammar: registry domain, repository path, tag and digest.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -7,13 +6,13 @@ use std::str::FromStr;
 
 use crate::digest::{Digest, InvalidDigest};
 
-/// The registry of references that name none.
+/// Registry used when a reference does not specify one.
 pub const DEFAULT_DOMAIN: &str = "docker.io";
-/// The tag of references without tag and digest.
+/// Tag used when a reference has neither a tag nor a digest.
 pub const DEFAULT_TAG: &str = "latest";
 
-/// The registry that a client's credentials are for, by the address that the client keeps them under:
-/// `https://index.docker.io/v1/`, `localhost:5000`.
+/// Returns the registry domain for the server address in a client's credentials, such as
+/// `https://index.docker.io/v1/` or `localhost:5000`.
 pub fn registry_at(address: &str) -> &str {
     let host = address.trim_start_matches("https://").trim_start_matches("http://");
     match host.split('/').next().unwrap_or_default() {
@@ -27,30 +26,30 @@ const OFFICIAL_PREFIX: &str = "library/";
 const MAX_NAME: usize = 255;
 const MAX_TAG: usize = 128;
 
-/// Why a text is not a valid image reference.
+/// The error returned for an invalid image reference.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum InvalidReference {
-    /// It does not follow the grammar.
+    /// The reference does not match the grammar.
     #[error("invalid reference format: {0:?}")]
     Format(String),
-    /// The repository has capital letters.
+    /// The repository name contains uppercase letters.
     #[error("invalid reference format: repository name {0:?} must be lowercase")]
     UpperCase(String),
     /// The name is longer than registries accept.
     #[error("invalid reference format: repository name {0:?} must not be more than 255 characters")]
     TooLong(String),
-    /// It looks like an image id.
-    #[error("invalid repository name {0:?}: cannot be 64 hexadecimal digits, which is an image id")]
+    /// The name could be mistaken for an image ID.
+    #[error("invalid repository name {0:?}: cannot be 64 hexadecimal digits, which denote an image ID")]
     Identifier(String),
     /// The part after `@` is not a valid digest.
     #[error("invalid reference format: {0:?} does not end in a digest")]
     Digest(String, #[source] InvalidDigest),
-    /// The text is not a valid tag.
+    /// The tag is malformed.
     #[error("invalid tag format: {0:?}")]
     Tag(String),
 }
 
-/// A normalised reference. It always has a domain, but tag and digest are optional.
+/// A normalized image reference. It always has a domain, but the tag and digest are optional.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Reference {
@@ -61,8 +60,13 @@ pub struct Reference {
 }
 
 impl Reference {
-    /// Parses a user's reference (`alpine`, `host:5000/team/app:1.2@sha256:…`). No tag is added; see
+    /// Parses a reference such as `alpine` or `host:5000/team/app:1.2@sha256:…`. No default tag is added; see
     /// [`Reference::with_default_tag`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if any component is malformed, the repository has uppercase letters, the name exceeds 255 bytes,
+    /// or `text` is a 64-digit image ID.
     pub fn parse(text: &str) -> Result<Reference, InvalidReference> {
         let shown = || text.chars().take(300).collect::<String>();
         if text.len() == 64 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')) {
@@ -93,13 +97,17 @@ impl Reference {
         Ok(Reference { domain, path, tag: tag.map(str::to_owned), digest })
     }
 
-    /// The same reference. If it has neither tag nor digest, its tag is `latest`.
+    /// Adds the tag `latest` if the reference has neither a tag nor a digest.
     pub fn with_default_tag(self) -> Reference {
         let tag = self.tag.or_else(|| self.digest.is_none().then(|| DEFAULT_TAG.to_owned()));
         Reference { tag, ..self }
     }
 
-    /// The same repository with this tag, without a digest.
+    /// Returns a reference to `tag` in the same repository, without a digest.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidReference::Tag`] if `tag` does not satisfy [`valid_tag`].
     pub fn with_tag(&self, tag: &str) -> Result<Reference, InvalidReference> {
         if !valid_tag(tag) {
             return Err(InvalidReference::Tag(tag.chars().take(300).collect()));
@@ -107,42 +115,42 @@ impl Reference {
         Ok(Reference { tag: Some(tag.to_owned()), digest: None, ..self.clone() })
     }
 
-    /// The same repository with this digest, without a tag.
+    /// Returns a reference to `digest` in the same repository, without a tag.
     pub fn with_digest(&self, digest: Digest) -> Reference {
         Reference { tag: None, digest: Some(digest), ..self.clone() }
     }
 
-    /// The repository without tag and digest.
+    /// Returns the reference without its tag and digest.
     pub fn repository(&self) -> Reference {
         Reference { tag: None, digest: None, ..self.clone() }
     }
 
-    /// The registry, with its port: `docker.io`, `localhost:5000`.
+    /// Returns the registry host and optional port, such as `docker.io` or `localhost:5000`.
     pub fn domain(&self) -> &str {
         &self.domain
     }
 
-    /// The repository's path in the registry: `library/alpine`.
+    /// Returns the repository path, such as `library/alpine`.
     pub fn path(&self) -> &str {
         &self.path
     }
 
-    /// The tag.
+    /// Returns the tag, if any.
     pub fn tag(&self) -> Option<&str> {
         self.tag.as_deref()
     }
 
-    /// The digest of a manifest.
+    /// Returns the manifest digest, if any.
     pub fn digest(&self) -> Option<Digest> {
         self.digest
     }
 
-    /// Domain and path: `docker.io/library/alpine`.
+    /// Returns the fully qualified repository name, such as `docker.io/library/alpine`.
     pub fn name(&self) -> String {
         format!("{}/{}", self.domain, self.path)
     }
 
-    /// Domain and path in the short form that users write: `alpine`, `localhost:5000/app`.
+    /// Returns the repository name in its short form, such as `alpine` or `localhost:5000/app`.
     pub fn familiar_name(&self) -> String {
         if self.domain != DEFAULT_DOMAIN {
             return self.name();
@@ -153,7 +161,7 @@ impl Reference {
         }
     }
 
-    /// The whole reference in the short form that users write: `alpine:latest`, `app@sha256:…`.
+    /// Returns the reference in its short form, such as `alpine:latest` or `app@sha256:…`.
     pub fn familiar(&self) -> String {
         self.familiar_name() + &self.suffix()
     }
@@ -163,8 +171,7 @@ impl Reference {
         tag + &self.digest.map(|digest| format!("@{digest}")).unwrap_or_default()
     }
 
-    /// The last part of a registry's manifest URL: the digest if there is one, or else the tag, or else
-    /// `latest`.
+    /// Returns the last segment of the manifest URL: the digest, the tag or `latest`, in order of preference.
     pub fn selector(&self) -> String {
         match (&self.digest, &self.tag) {
             (Some(digest), _) => digest.to_string(),
@@ -174,7 +181,8 @@ impl Reference {
     }
 }
 
-/// Docker's rule: the part before the first slash is a registry if it cannot be a user name on Docker Hub.
+/// Splits a name into domain and path. As in Docker, the first component is a domain if it cannot be a Docker
+/// Hub username.
 fn split_domain(name: &str) -> (String, String) {
     let explicit = name.split_once('/').filter(|(first, _)| {
         first.contains(['.', ':']) || *first == "localhost" || first.bytes().any(|b| b.is_ascii_uppercase())
@@ -208,8 +216,8 @@ fn valid_label(label: &str) -> bool {
     ends(bytes.first()) && ends(bytes.last()) && bytes.iter().all(|b| b.is_ascii_alphanumeric() || *b == b'-')
 }
 
-/// Whether `path` is a valid repository path. Its components consist of lower-case letters and digits,
-/// separated by a single `.`, one or two `_`, or any number of `-`.
+/// Returns whether `path` is a valid repository path. Each component consists of lowercase letters and
+/// digits, separated by a single `.`, one or two `_`, or any number of `-`.
 pub fn valid_path(path: &str) -> bool {
     path.len() <= MAX_NAME && path.split('/').all(valid_component)
 }
@@ -226,7 +234,7 @@ fn valid_component(component: &str) -> bool {
         .all(|separator| matches!(separator, "" | "." | "_" | "__") || separator.bytes().all(|b| b == b'-'))
 }
 
-/// Whether `tag` is valid: 1 to 128 word characters, `.` and `-`. The first one must be a word character.
+/// Returns whether `tag` matches `[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}`.
 pub fn valid_tag(tag: &str) -> bool {
     let word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
     tag.len() <= MAX_TAG

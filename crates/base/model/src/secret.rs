@@ -16,18 +16,18 @@ use std::fmt;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Secret {
-    /// Id.
+    /// Secret ID.
     #[serde(rename = "ID")]
     pub id: SecretId,
-    /// Version.
+    /// Object version for optimistic concurrency control.
     pub version: Version,
-    /// When it was created in the store.
+    /// Creation time.
     #[serde(with = "empty_as_none")]
     pub created_at: Option<Time>,
-    /// When it last changed in the store.
+    /// Time of the last update.
     #[serde(with = "empty_as_none")]
     pub updated_at: Option<Time>,
-    /// Name, labels, data.
+    /// The secret's name, labels and data.
     pub spec: DataSpec,
 }
 
@@ -35,32 +35,32 @@ pub struct Secret {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Config {
-    /// Id.
+    /// Config ID.
     #[serde(rename = "ID")]
     pub id: ConfigId,
-    /// Version.
+    /// Object version for optimistic concurrency control.
     pub version: Version,
-    /// When it was created in the store.
+    /// Creation time.
     #[serde(with = "empty_as_none")]
     pub created_at: Option<Time>,
-    /// When it last changed in the store.
+    /// Time of the last update.
     #[serde(with = "empty_as_none")]
     pub updated_at: Option<Time>,
-    /// Name, labels, data.
+    /// The config's name, labels and data.
     pub spec: DataSpec,
 }
 
-/// The specification of a secret or config.
+/// The spec of a secret or config.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DataSpec {
     /// Unique name.
     #[serde(deserialize_with = "nullable")]
     pub name: String,
-    /// Labels.
+    /// User-defined key-value metadata.
     #[serde(deserialize_with = "nullable")]
     pub labels: BTreeMap<String, String>,
-    /// The data in base64. Decoded, it has at most 500 KiB (secrets) or 1000 KiB (configs).
+    /// Base64-encoded data. The decoded size is limited to 500 KiB for secrets and 1000 KiB for configs.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub data: String,
     /// External driver.
@@ -72,18 +72,18 @@ pub struct DataSpec {
 }
 
 impl DataSpec {
-    /// The form of a content for the field `data`.
+    /// Encodes `content` as base64 for the `data` field.
     pub fn encoded(content: &[u8]) -> String {
         STANDARD.encode(content)
     }
 
-    /// The content; `None` if it is no base64.
+    /// Returns the decoded data, or `None` if it is not valid base64.
     pub fn content(&self) -> Option<Vec<u8>> {
         STANDARD.decode(&self.data).ok()
     }
 }
 
-/// Prints everything except the data, so that no log ever contains a secret.
+/// Omits the data so that secrets never appear in logs.
 impl fmt::Debug for DataSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DataSpec")

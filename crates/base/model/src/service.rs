@@ -1,4 +1,4 @@
-//! Services: the user's specification of what to run in the cluster, and its updates.
+//! Cluster services: specs, task templates and update state.
 
 mod container;
 mod handover;
@@ -32,10 +32,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The label with the name of the application. Docker's `stack` commands look for it.
+/// Label that holds the application (stack) name. Docker's `stack` commands filter on it.
 pub const LABEL_STACK: &str = "com.docker.stack.namespace";
 
-/// The version of an object in the store. A write names the version that the client read.
+/// An object version for optimistic concurrency control. Updates must include the version that the client
+/// last read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Version {
@@ -47,20 +48,20 @@ pub struct Version {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Service {
-    /// Id.
+    /// Service ID.
     #[serde(rename = "ID")]
     pub id: ServiceId,
-    /// Version.
+    /// Object version for optimistic concurrency control.
     pub version: Version,
-    /// When it was created in the store.
+    /// Creation time.
     #[serde(with = "empty_as_none")]
     pub created_at: Option<Time>,
-    /// When it last changed in the store.
+    /// Time of the last update.
     #[serde(with = "empty_as_none")]
     pub updated_at: Option<Time>,
-    /// Its specification.
+    /// Current spec.
     pub spec: ServiceSpec,
-    /// The specification before the last update. It is large, and most jobs have none.
+    /// The spec before the last update. Boxed because it is large and most jobs have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous_spec: Option<Box<ServiceSpec>>,
     /// Ports and virtual IPs.
@@ -69,70 +70,70 @@ pub struct Service {
     /// Progress of the last update.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub update_status: Option<UpdateStatus>,
-    /// Counts of tasks. They are included only on request.
+    /// Task counts, included only on request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service_status: Option<ServiceStatus>,
-    /// For jobs: the present iteration.
+    /// Current iteration, if the service is a job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job_status: Option<JobStatus>,
-    /// Counts the changes of the task template. Tasks with an older template are replaced.
+    /// Revision of the task template. Tasks created from an older revision are replaced.
     #[serde(rename = "GantrySpecVersion")]
     pub spec_version: u64,
-    /// The `spec_version` at which it was last started after a stop, if it has Compose's lifecycle.
+    /// The `spec_version` at which the service was last started after a stop. Used only with the Compose
+    /// lifecycle.
     #[serde(rename = "GantryStartVersion", skip_serializing_if = "is_zero")]
     pub start_version: u64,
-    /// The version in which the specification last changed. The store sets this. The managers also change a
-    /// service (its addresses, the progress of an update) between a client's read and its write, and that
-    /// must not be a conflict.
+    /// Version at which the spec last changed. Set by the store, so that changes made by managers (addresses,
+    /// update progress) between a client's read and write do not cause a conflict.
     #[serde(rename = "GantrySpecSince")]
     pub spec_since: Version,
-    /// The span of the request that asked for the present specification, as in the header `traceparent`. Empty if nobody
-    /// collects traces.
+    /// The `traceparent` of the request that set the current spec. Empty if tracing is disabled.
     #[serde(rename = "GantryTrace", skip_serializing_if = "String::is_empty")]
     pub trace: String,
-    /// What the scaler wants, beside the number in the specification, which is the user's.
+    /// The autoscaler's decision, kept separate from the user's replica count in the spec.
     #[serde(rename = "GantryScale", skip_serializing_if = "Option::is_none")]
     pub scale: Option<Scale>,
-    /// The mount points at which its tasks have had anonymous volumes. Paths stay, because a rollback may need them.
+    /// Mount points at which the service's tasks have had anonymous volumes. Entries are retained because a
+    /// rollback may need them.
     #[serde(rename = "GantryAnonymousVolumes", skip_serializing_if = "Vec::is_empty")]
     pub anonymous_volumes: Vec<String>,
 }
 
-/// The number of tasks that the scaler wants.
+/// An autoscaler decision.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Scale {
-    /// Number of tasks.
+    /// Desired number of tasks.
     pub replicas: u64,
-    /// Why.
+    /// Human-readable reason for the decision.
     pub reason: String,
-    /// Whether the number stays as it is because the custom metric could not be fetched.
+    /// Whether scaling is suspended because the custom metric could not be fetched.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_metric_unknown: bool,
-    /// Since when.
+    /// Time of the decision.
     #[serde(with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
 }
 
 impl Service {
-    /// Whether an update or a rollback is in progress.
+    /// Returns whether an update or rollback is in progress.
     pub fn is_updating(&self) -> bool {
         self.update_status.as_ref().is_some_and(|status| status.state.is_going_on())
     }
 
-    /// Whether the specification has not changed since a client read this version.
+    /// Returns whether the spec is unchanged since a client read version `read`.
     pub fn was_read_at(&self, read: Version) -> bool {
         (self.spec_since.index..=self.version.index).contains(&read.index)
     }
 }
 
-/// The present iteration of a job.
+/// The current iteration of a job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct JobStatus {
-    /// Increases with every update of the service.
+    /// Iteration counter, which increases with every service update.
     pub job_iteration: Version,
-    /// When the iteration started.
+    /// Start time of the iteration.
     #[serde(with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub last_execution: Option<Time>,
 }
@@ -143,115 +144,118 @@ pub struct JobStatus {
 pub struct ServiceStatus {
     /// Number of running tasks.
     pub running_tasks: u64,
-    /// Number of wanted tasks.
+    /// Desired number of tasks.
     pub desired_tasks: u64,
     /// Number of completed tasks (for jobs).
     pub completed_tasks: u64,
-    /// How many of the wanted tasks have succeeded and will not run again, such as a database migration.
+    /// Number of desired tasks that succeeded and will not run again, such as a database migration.
     #[serde(rename = "GantryFinishedTasks", skip_serializing_if = "is_zero")]
     pub finished_tasks: u64,
 }
 
-/// The specification of a service.
+/// The spec of a service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceSpec {
     /// Unique name.
     #[serde(deserialize_with = "nullable")]
     pub name: String,
-    /// Labels.
+    /// User-defined key-value metadata.
     #[serde(deserialize_with = "nullable")]
     pub labels: BTreeMap<String, String>,
-    /// The template for its tasks.
+    /// Template from which tasks are created.
     pub task_template: TaskSpec,
-    /// How many tasks it has, and of which kind.
+    /// Scheduling mode and replica count.
     #[serde(deserialize_with = "nullable")]
     pub mode: ServiceMode,
-    /// The settings for updates.
+    /// Rolling update settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub update_config: Option<UpdateConfig>,
-    /// The settings for roll-backs.
+    /// Rollback settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback_config: Option<UpdateConfig>,
-    /// Networks from old clients. Newer ones put them into the template.
+    /// Deprecated network list sent by older clients. Newer clients set networks in the task template.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub networks: Option<Vec<NetworkAttachmentConfig>>,
-    /// Published ports, and what its name resolves to.
+    /// Published ports and endpoint mode.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub endpoint_spec: Option<EndpointSpec>,
 }
 
 impl ServiceSpec {
-    /// The requested ports.
+    /// Returns the requested ports.
     pub fn ports(&self) -> &[PortConfig] {
         self.endpoint_spec.as_ref().map(|spec| spec.ports.as_slice()).unwrap_or_default()
     }
 
-    /// The networks that the tasks join: those of the task template, or else those in the deprecated top-level field.
+    /// Returns the task template's networks, falling back to the deprecated top-level field.
     pub fn effective_networks(&self) -> &[NetworkAttachmentConfig] {
         let template = &self.task_template.networks;
         if template.is_empty() { self.networks.as_deref().unwrap_or_default() } else { template }
     }
 }
 
-/// A constraint that no node meets. It stops a global or autoscaled service, which 0 replicas cannot do.
+/// A constraint that no node satisfies. It is used to stop global and autoscaled services, which cannot be
+/// stopped by scaling to 0.
 pub const STOPPED_CONSTRAINT: &str = "node.id==(stopped)";
 
-/// The specification of a task.
+/// The spec of a task.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskSpec {
-    /// The container.
+    /// Container to run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container_spec: Option<ContainerSpec>,
-    /// For tasks that stand for a container outside services on a cluster network.
+    /// Attachment details, if the task represents a standalone container on a cluster network.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network_attachment_spec: Option<NetworkAttachmentSpec>,
     /// Limits and reservations.
     #[serde(deserialize_with = "nullable")]
     pub resources: ResourceRequirements,
-    /// When to replace an ended task.
+    /// Policy for replacing tasks that exit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart_policy: Option<TaskRestartPolicy>,
-    /// Where it may run.
+    /// Placement constraints and preferences.
     #[serde(deserialize_with = "nullable")]
     pub placement: Placement,
-    /// Networks.
+    /// Networks to attach to.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<NetworkAttachmentConfig>,
     /// Log driver.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_driver: Option<LogDriver>,
-    /// The quality class. The managers set this from the label `gantry.class`.
+    /// QoS class. Set by managers from the `gantry.class` label.
     #[serde(rename = "GantryClass", skip_serializing_if = "Option::is_none")]
     pub class: Option<Box<crate::qos_class::QosClass>>,
-    /// To whom its tasks belong; empty if to nobody. The managers set this from the label `gantry.owner`.
+    /// Owner of the tasks; empty if they have none. Set by managers from the `gantry.owner` label.
     #[serde(rename = "GantryOwner", deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub owner: String,
-    /// The most containers that a task of an owner's function has at a time; 0 for other tasks. The managers set this.
+    /// Maximum number of concurrent containers per task, for a function that has an owner; otherwise 0. Set
+    /// by managers.
     #[serde(rename = "GantryCalls", skip_serializing_if = "is_zero")]
     pub calls: u16,
-    /// A counter. Changing it replaces all tasks.
+    /// Counter that forces all tasks to be replaced when it changes.
     #[serde(deserialize_with = "nullable")]
     pub force_update: u64,
-    /// The kind of task; `None` means a container.
+    /// Task type. Defaults to `container`.
     #[serde(with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "crate::empty_as_none::OrEmpty<TaskRuntime>")]
     pub runtime: Option<TaskRuntime>,
-    /// Whether the task runs only while its node has a lease. The managers set this from the label `gantry.singleton`.
+    /// Whether the task runs only while its node holds a lease. Set by managers from the `gantry.singleton`
+    /// label.
     #[serde(rename = "GantrySingleton", skip_serializing_if = "is_zero")]
     pub singleton: bool,
-    /// What the next task of a slot gets from the one before. The managers set this from the labels `gantry.sockets` and
-    /// `gantry.handover`.
+    /// Sockets and state that a task hands over to its successor. Set by managers from the `gantry.sockets`
+    /// and `gantry.handover` labels.
     #[serde(rename = "GantryHandover", deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub handover: Handover,
-    /// What happens to unhealthy and stopped containers. The managers set this from the label `gantry.lifecycle`.
+    /// Rules for unhealthy and stopped containers. Set by managers from the `gantry.lifecycle` label.
     #[serde(rename = "GantryLifecycle", deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub lifecycle: Lifecycle,
 }
 
 impl TaskSpec {
-    /// Copies the fields that the managers derive from labels. What a client sends in them has no effect.
+    /// Copies the fields that managers derive from labels, overwriting any values sent by a client.
     pub fn copy_derived_fields(&mut self, stored: &Self) {
         self.class.clone_from(&stored.class);
         self.owner.clone_from(&stored.owner);
@@ -259,7 +263,8 @@ impl TaskSpec {
         (self.calls, self.singleton, self.lifecycle) = (stored.calls, stored.singleton, stored.lifecycle);
     }
 
-    /// What must be free on its node: its own reservations, and what its class promises.
+    /// Returns the resources to reserve on the node: explicit reservations combined with QoS class
+    /// guarantees.
     pub fn reserved(&self) -> Option<TaskResources> {
         let own = self.resources.reservations.clone();
         let Some(class) = &self.class else { return own };
@@ -275,50 +280,50 @@ string_enum! {
     TaskRuntime, "runtime":
     /// A container of a service.
     Container = "container",
-    /// Nothing is started. The task stands for a container outside services on a cluster network.
+    /// A placeholder for a standalone container on a cluster network. The task starts nothing.
     Attachment = "attachment",
 }
 
-/// A container outside services on a cluster network.
+/// A standalone container's attachment to a cluster network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkAttachmentSpec {
-    /// Id of the container.
+    /// Container ID.
     #[serde(rename = "ContainerID")]
     pub container_id: ReportedContainerId,
-    /// Its DNS names (only in Gantry).
+    /// DNS names of the container (Gantry extension).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
 }
 
 string_enum! {
-    /// After which ends a task is replaced.
+    /// The condition under which an exited task is replaced.
     #[derive(Default)]
     RestartCondition, "restart condition":
-    /// After no end.
+    /// Never replace the task.
     Never = "none",
-    /// Only after an error.
+    /// Replace the task only if it failed.
     OnFailure = "on-failure",
-    /// After every end.
+    /// Always replace the task.
     #[default]
     Any = "any",
 }
 
-/// When to replace an ended task.
+/// The policy for replacing tasks that exit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskRestartPolicy {
-    /// After which ends to replace it; `None` means any.
+    /// Restart condition. Defaults to `any`.
     #[serde(with = "empty_as_none")]
     #[schemars(with = "crate::empty_as_none::OrEmpty<RestartCondition>")]
     pub condition: Option<RestartCondition>,
-    /// Delay in nanoseconds; `None` means 5 s.
+    /// Delay before a restart, in nanoseconds. Defaults to 5 s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay: Option<i64>,
-    /// Highest number of attempts; 0 or `None` means no limit.
+    /// Maximum number of restart attempts; 0 or unset means unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_attempts: Option<u64>,
-    /// After this time in nanoseconds, a restart counts as successful; 0 or `None` means never.
+    /// Uptime in nanoseconds after which a restart counts as successful; 0 or unset means never.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub window: Option<i64>,
 }
@@ -327,7 +332,7 @@ impl TaskRestartPolicy {
     /// Default delay before a restart.
     const DEFAULT_DELAY: Duration = Duration::from_secs(5);
 
-    /// The explicit form of the defaults, for a service without a policy.
+    /// Returns the default policy with its values made explicit.
     pub fn standard() -> Self {
         Self {
             condition: Some(RestartCondition::default()),
@@ -337,31 +342,31 @@ impl TaskRestartPolicy {
         }
     }
 
-    /// Delay before a restart.
+    /// Returns the delay before a restart.
     pub fn delay(&self) -> Duration {
         self.delay.map_or(Self::DEFAULT_DELAY, nanos)
     }
 
-    /// How long a task must run until its restart counts as successful; zero means that none ever does.
+    /// Returns the uptime after which a restart counts as successful. Zero means never.
     pub fn window(&self) -> Duration {
         self.window.map_or(Duration::ZERO, nanos)
     }
 }
 
-/// Where tasks may run.
+/// Task placement constraints and preferences.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Placement {
     /// Constraints, such as `node.labels.zone==a`.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub constraints: Vec<String>,
-    /// Labels over whose values the tasks are spread.
+    /// Preferences for spreading tasks across label values.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub preferences: Vec<PlacementPreference>,
-    /// Most tasks on one node; 0 means no limit.
+    /// Maximum number of tasks per node; 0 means unlimited.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub max_replicas: u64,
-    /// The platforms of the image.
+    /// Platforms that the image supports.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub platforms: Vec<crate::platform::NodePlatform>,
 }
@@ -375,11 +380,11 @@ pub struct PlacementPreference {
     pub spread: Option<SpreadOver>,
 }
 
-/// Names the label over whose values tasks are spread.
+/// A preference for spreading tasks evenly across the values of a label.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SpreadOver {
-    /// `node.labels.zone` or `engine.labels.…`.
+    /// Label descriptor, such as `node.labels.zone` or `engine.labels.…`.
     pub spread_descriptor: String,
 }
 
@@ -387,12 +392,12 @@ pub struct SpreadOver {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkAttachmentConfig {
-    /// Network id or name.
+    /// Network ID or name.
     pub target: String,
     /// Additional DNS names in the network.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
-    /// Options of the driver.
+    /// Driver-specific options.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub driver_opts: BTreeMap<String, String>,
     /// Requested addresses without prefix lengths; empty means any.
@@ -401,35 +406,37 @@ pub struct NetworkAttachmentConfig {
 }
 
 impl NetworkAttachmentConfig {
-    /// Before the name of a network that only the node knows.
+    /// Prefix that marks a target as a node-local network.
     pub const NODE_LOCAL_PREFIX: &'static str = "node/";
 
-    /// The target as the id in a task's attachment. Managers have replaced the name of a cluster network with
-    /// its id. For a network that each node has by itself (`host`, `node/NAME`), the target serves as the id.
+    /// Returns the network ID for a task's attachment.
+    ///
+    /// Managers have already resolved cluster network names to IDs. For node-local networks (`host`,
+    /// `node/NAME`), the target itself serves as the ID.
     pub fn network_id(&self) -> NetworkId {
         NetworkId::unchecked(&self.target)
     }
 }
 
-/// Log driver of tasks.
+/// The log driver for a service's tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct LogDriver {
-    /// Name.
+    /// Driver name.
     pub name: String,
-    /// Options.
+    /// Driver-specific options.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub options: BTreeMap<String, String>,
 }
 
-/// The actual endpoint of a service: ports and virtual IPs.
+/// The ports and virtual IPs allocated to a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Endpoint {
-    /// The request.
+    /// Requested endpoint settings.
     #[serde(deserialize_with = "nullable")]
     pub spec: EndpointSpec,
-    /// Ports, with the chosen numbers.
+    /// Published ports, including automatically assigned port numbers.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<PortConfig>,
     /// Virtual IPs, one for each network.
@@ -441,7 +448,7 @@ pub struct Endpoint {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VirtualIp {
-    /// Id of the network.
+    /// Network ID.
     #[serde(rename = "NetworkID")]
     pub network_id: NetworkId,
     /// The address with its prefix length: `10.0.1.2/24`.

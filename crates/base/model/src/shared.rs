@@ -1,18 +1,18 @@
-//! Shared values: equal copies exist only once in memory, until one of them is changed.
+//! Copy-on-write values.
 //!
-//! Each task of a service contains the service's template. In JSON and for readers, that is a copy. In
-//! memory, a hundred thousand tasks refer to one object.
+//! Every task contains its service's template. Logically and in JSON, each task has its own copy, but in
+//! memory 100,000 tasks can share a single allocation.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-/// A value that its copies share. Changing a shared one copies it first.
+/// A reference-counted, copy-on-write value.
 pub struct Shared<T>(Arc<T>);
 
 impl<T> Shared<T> {
-    /// Whether two copies are certainly equal, because they are the same object in memory.
+    /// Returns whether both values point to the same allocation.
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }

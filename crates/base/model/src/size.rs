@@ -1,22 +1,30 @@
-//! Sizes in bytes, in the form that users write: `1048576`, `64m`, `1.5g`, `1t`.
+//! Human-readable byte sizes, such as `1048576`, `64m`, `1.5g` or `1t`.
 //!
-//! The rules are those of Docker's command line (`RAMInBytes` of go-units). A unit is a power of 1024, in
-//! upper or lower case, optionally followed by `b` or `ib` and preceded by one space.
+//! The syntax follows the Docker CLI (`RAMInBytes` in go-units). Units are case-insensitive powers of 1024,
+//! optionally preceded by one space and followed by `b` or `ib`.
 
-/// The largest size, because Docker's API uses signed numbers.
+/// Maximum size. The Docker API uses signed 64-bit integers.
 const MAX: u64 = i64::MAX.cast_unsigned();
 
-/// Why a text is not a valid size.
+/// The error returned when a size cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid size: '{0}' (bytes, or a number with a unit such as 512k, 64m, 1.5g or 1t)")]
 pub struct InvalidSize(String);
 
-/// Parses a size. The result fits into an `i64`.
+/// Parses a size into bytes.
+///
+/// # Errors
+///
+/// Fails if the size is malformed or negative, has an unknown unit, or exceeds `i64::MAX`.
 pub fn parse(text: &str) -> Result<u64, InvalidSize> {
     bytes(text).ok_or_else(|| InvalidSize(text.to_owned()))
 }
 
-/// Parses a limit: a size, or `-1` for none.
+/// Parses a size, or `-1` for unlimited.
+///
+/// # Errors
+///
+/// Fails if `text` is not `-1` and [`parse`] rejects it.
 pub fn parse_limit(text: &str) -> Result<i64, InvalidSize> {
     if text == "-1" { Ok(-1) } else { parse(text).map(u64::cast_signed) }
 }
@@ -33,7 +41,7 @@ fn bytes(text: &str) -> Option<u64> {
         "p" | "pb" | "pib" => 1_u64 << 50,
         _ => return None,
     };
-    // A whole number stays exact, even beyond the 53 bits of a float.
+    // Parse integers directly so that they stay exact beyond the 53-bit precision of `f64`.
     if let Ok(whole) = number.parse::<u64>() {
         return whole.checked_mul(unit).filter(|bytes| *bytes <= MAX);
     }

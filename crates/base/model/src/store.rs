@@ -1,30 +1,31 @@
-//! The store of a cluster as the API shows it, and the requests that move, repair and restore it.
+//! API types for inspecting, migrating, repairing and restoring the cluster store.
 
 use crate::id::NodeId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The name of the managers' own Raft log.
+/// Store URL that selects the managers' embedded Raft log.
 pub const EMBEDDED: &str = "embedded";
 
-/// A store that a cluster is to use.
+/// Connection settings for a cluster store.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct StoreSpec {
-    /// `embedded`, or `etcd://HOST[:PORT],…[/PREFIX]`. `etcds://` asks for TLS even without certificates.
+    /// Store URL: `embedded` or `etcd://HOST[:PORT],…[/PREFIX]`. The `etcds://` scheme enables TLS even if no
+    /// certificates are given.
     #[serde(rename = "URL")]
     pub url: String,
-    /// The authorities that sign etcd's certificates, as PEM. If it is empty, the host's are used.
+    /// PEM-encoded CA certificates for verifying etcd. If empty, the host's trust store is used.
     #[serde(rename = "CACert")]
     pub ca_cert: String,
-    /// The managers' certificate for etcd, as PEM.
+    /// PEM-encoded client certificate for etcd.
     pub cert: String,
-    /// The key of that certificate, as PEM.
+    /// PEM-encoded private key for the client certificate.
     pub key: String,
-    /// The managers' user in etcd.
+    /// Username for etcd authentication.
     pub user: String,
-    /// The password of that user.
+    /// Password for etcd authentication.
     pub password: String,
 }
 
@@ -35,50 +36,50 @@ impl fmt::Debug for StoreSpec {
 }
 
 impl StoreSpec {
-    /// Whether it names the managers' own Raft log.
+    /// Returns whether this selects the embedded Raft store.
     pub fn is_embedded(&self) -> bool {
         self.url.is_empty() || self.url == EMBEDDED
     }
 }
 
-/// A cluster's store.
+/// The status of the cluster store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct StoreInfo {
-    /// `embedded`, or the address of the etcd.
+    /// Store URL: `embedded` or the etcd address.
     #[serde(rename = "URL")]
     pub url: String,
-    /// What the keys in etcd begin with; empty for the embedded store.
+    /// Key prefix in etcd; empty for the embedded store.
     pub prefix: String,
-    /// Grows with each move, repair and restore.
+    /// Counter that increases with each migration, repair and restore.
     pub generation: u64,
-    /// The managers, by their names.
+    /// Status of each manager, sorted by name.
     pub managers: Vec<ManagerInfo>,
 }
 
 impl StoreInfo {
-    /// Whether a manager leads whose store takes writes.
+    /// Returns whether the cluster has a leader whose store accepts writes.
     pub fn works(&self) -> bool {
         self.managers.iter().any(|manager| manager.leader && manager.error.is_empty())
     }
 }
 
-/// What one manager has of the store.
+/// The store status of one manager.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ManagerInfo {
-    /// Its id.
+    /// Node ID.
     #[serde(rename = "NodeID")]
     pub node_id: NodeId,
-    /// The name of its host.
+    /// Node hostname.
     pub hostname: String,
-    /// `host:port`.
+    /// Manager address as `host:port`.
     pub addr: String,
-    /// Whether it leads.
+    /// Whether this manager is the leader.
     pub leader: bool,
-    /// The index of the newest change that it has; 0 if it does not answer.
+    /// Index of the manager's latest change; 0 if the manager is unreachable.
     pub index: u64,
-    /// What is wrong with it; empty if nothing is.
+    /// Error message; empty if the manager is healthy.
     pub error: String,
 }
 
@@ -86,9 +87,9 @@ pub struct ManagerInfo {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RepairRequest {
-    /// The store in which the cluster goes on; `None`: the present one.
+    /// Store to use after the repair. Defaults to the current store.
     pub store: Option<StoreSpec>,
-    /// Only say what would happen.
+    /// Whether to report the outcome without making changes.
     pub dry_run: bool,
 }
 
@@ -96,31 +97,32 @@ pub struct RepairRequest {
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RestoreRequest {
-    /// The store key. A manager of the same cluster knows it.
+    /// Store key. May be omitted on a manager of the same cluster, which already has it.
     pub key: String,
-    /// The etcd that has the state; `None`: the backup has it.
+    /// The etcd cluster to restore from. If unset, the state is read from the backup.
     pub from: Option<StoreSpec>,
-    /// The store in which the cluster goes on; `None`: this manager's, else `from`, else the embedded one.
+    /// Store to use after the restore. Defaults to this manager's store, then to `From`, then to the embedded
+    /// store.
     pub store: Option<StoreSpec>,
-    /// As in `POST /swarm/init`, for a node outside a cluster.
+    /// Listen address, as in `POST /swarm/init`. Used if the node is not in a cluster.
     pub listen_addr: String,
-    /// The same.
+    /// Advertised address, as in `POST /swarm/init`. Used if the node is not in a cluster.
     pub advertise_addr: String,
-    /// The same.
+    /// Data path address, as in `POST /swarm/init`. Used if the node is not in a cluster.
     pub data_path_addr: String,
-    /// Only say what would happen.
+    /// Whether to report the outcome without making changes.
     pub dry_run: bool,
 }
 
-/// What a repair or a restore does, or has done.
+/// The planned or actual outcome of a repair or restore.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Recovery {
-    /// The store in which the state goes on.
+    /// URL of the store that holds the recovered state.
     #[serde(rename = "URL")]
     pub url: String,
-    /// Whether changes that were acknowledged may be lost.
+    /// Whether acknowledged writes may be lost.
     pub may_lose: bool,
-    /// Sentences for people: what the state is, what may be lost, and what becomes of the other nodes.
+    /// Human-readable notes on the recovered state, possible data loss and the effect on other nodes.
     pub notes: Vec<String>,
 }

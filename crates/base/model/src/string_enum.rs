@@ -1,26 +1,26 @@
-//! Words: closed sets of values in the API, such as `pause`, `continue` and `rollback`.
+//! Enums that the API represents as fixed strings, such as `pause`, `continue` and `rollback`.
 //!
-//! Each set is an enum that the macro `words!` defines. It prints and parses Docker's words, and refuses all
-//! others with a clear error.
+//! The `string_enum!` macro defines such an enum. Parsing an unknown string returns an error that lists the
+//! valid values.
 
 use serde::de::{DeserializeSeed, Deserializer, EnumAccess, VariantAccess, Visitor};
 use std::fmt;
 use std::marker::PhantomData;
 use std::str::FromStr;
 
-/// Why a text is not a word of a set.
+/// The error returned when a string matches no variant of an enum.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {kind} {text:?}: expected {}", alternatives(.words))]
 pub struct UnknownVariant {
-    /// The purpose of the words: `restart condition`.
+    /// Description of the enum, such as `restart condition`.
     pub kind: &'static str,
-    /// The given text.
+    /// The rejected string.
     pub text: String,
-    /// The words of the set.
+    /// The valid values.
     pub words: &'static [&'static str],
 }
 
-/// Joins words: `a`, `a or b`, `a, b or c`.
+/// Formats a list of alternatives: `a`, `a or b`, `a, b or c`.
 fn alternatives(words: &[&str]) -> String {
     match words {
         [] => String::new(),
@@ -29,7 +29,7 @@ fn alternatives(words: &[&str]) -> String {
     }
 }
 
-/// Defines an enum of the API's words.
+/// Defines an enum that is formatted, parsed and serialized as a string.
 macro_rules! string_enum {
     ($(#[$about:meta])* $name:ident, $kind:literal: $($(#[$meaning:meta])* $variant:ident = $word:literal,)+) => {
         $(#[$about])*
@@ -39,11 +39,11 @@ macro_rules! string_enum {
         }
 
         impl $name {
-            /// All words of the set in order.
+            /// All variants, in declaration order.
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
             const WORDS: &'static [&'static str] = &[$($word),+];
 
-            /// The word in Docker's API.
+            /// Returns the variant's name in the API.
             pub const fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$variant => $word,)+
@@ -96,7 +96,7 @@ macro_rules! string_enum {
 
 pub(crate) use string_enum;
 
-/// Reads one word of a set.
+/// Serde visitor for string enums.
 pub(crate) struct Reader<T>(PhantomData<T>);
 
 impl<T> Reader<T> {
@@ -109,7 +109,7 @@ impl<'de, T: FromStr<Err = UnknownVariant>> Visitor<'de> for Reader<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a word")
+        f.write_str("a string")
     }
 
     fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<T, E> {
@@ -157,8 +157,8 @@ mod tests {
         }
     }
 
-    /// The store and the nodes contain these words. If one of them changed, existing data could no longer be
-    /// read.
+    /// These strings are persisted in the store and on nodes. Changing one would make existing data
+    /// unreadable.
     #[test]
     fn the_words_are_docker_s() {
         check(

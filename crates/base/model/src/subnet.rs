@@ -1,16 +1,16 @@
-//! Subnets: an IP address of either family, and the length of its prefix.
+//! IPv4 and IPv6 subnets.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The text is not a valid subnet.
+/// The error returned for invalid CIDR notation.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("invalid CIDR address: {0}")]
 pub struct InvalidSubnet(String);
 
-/// The families of IP addresses.
+/// An IP address family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum IpFamily {
     /// IPv4.
@@ -20,12 +20,12 @@ pub enum IpFamily {
 }
 
 impl IpFamily {
-    /// The family of an address.
+    /// Returns the family of `address`.
     pub fn from_address(address: IpAddr) -> Self {
         if address.is_ipv4() { Self::V4 } else { Self::V6 }
     }
 
-    /// Number of bits in an address.
+    /// Returns the address length in bits.
     pub fn width(self) -> u8 {
         match self {
             Self::V4 => 32,
@@ -33,7 +33,7 @@ impl IpFamily {
         }
     }
 
-    /// The unspecified address: `0.0.0.0` or `::`.
+    /// Returns the unspecified address: `0.0.0.0` or `::`.
     pub fn unspecified(self) -> IpAddr {
         match self {
             Self::V4 => Ipv4Addr::UNSPECIFIED.into(),
@@ -51,8 +51,8 @@ impl fmt::Display for IpFamily {
     }
 }
 
-/// An IPv4 or IPv6 subnet: an address and a prefix length. The bits after the prefix are kept, so it can also
-/// stand for one address in a subnet.
+/// An IPv4 or IPv6 address with a prefix length. Host bits are preserved, so it can represent either a subnet
+/// or an address within one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String")]
@@ -61,8 +61,8 @@ pub struct Subnet {
     prefix: u8,
 }
 
-/// An address as a number. IPv4 addresses use their range in IPv6 (RFC 4291, 2.5.5.2), so one type of number
-/// is enough.
+/// Converts an address to an integer. IPv4 addresses are mapped into IPv6 (RFC 4291, section 2.5.5.2), so one
+/// type covers both families.
 pub fn to_bits(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
@@ -70,7 +70,7 @@ pub fn to_bits(address: IpAddr) -> u128 {
     }
 }
 
-/// The inverse of [`to_bits`].
+/// Converts an integer from [`to_bits`] back to an address.
 pub fn from_bits(bits: u128) -> IpAddr {
     Ipv6Addr::from_bits(bits).to_canonical()
 }
@@ -79,9 +79,9 @@ fn width(address: IpAddr) -> u8 {
     IpFamily::from_address(address).width()
 }
 
-/// A unique local /48 (RFC 4193) for a random id. The same id always gives the same network.
+/// Deterministically derives a unique local /48 prefix (RFC 4193) from a random ID.
 pub fn unique_local(id: &str) -> Subnet {
-    // The hash is FNV-1a. Forty of its bits are the global id.
+    // Use 40 bits of the FNV-1a hash as the global ID.
     let hash = id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
     });
@@ -89,23 +89,27 @@ pub fn unique_local(id: &str) -> Subnet {
 }
 
 impl Subnet {
-    /// A subnet with these parts. A prefix that is longer than an address is shortened.
+    /// Creates a subnet, clamping `prefix` to the address length.
     pub fn new(address: impl Into<IpAddr>, prefix: u8) -> Self {
         let address = address.into();
         Self { address, prefix: prefix.min(width(address)) }
     }
 
-    /// The same as a constant.
+    /// Creates an IPv4 subnet in a const context. `prefix` must be at most 32.
     pub const fn from_ipv4(address: Ipv4Addr, prefix: u8) -> Self {
         Self { address: IpAddr::V4(address), prefix }
     }
 
-    /// The same as a constant.
+    /// Creates an IPv6 subnet in a const context. `prefix` must be at most 128.
     pub const fn from_ipv6(address: Ipv6Addr, prefix: u8) -> Self {
         Self { address: IpAddr::V6(address), prefix }
     }
 
-    /// Parses `10.0.0.0/24` or `fd00::/64`.
+    /// Parses CIDR notation, such as `10.0.0.0/24` or `fd00::/64`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the address is invalid, or the prefix length is missing, malformed or too large.
     pub fn parse(text: &str) -> Result<Self, InvalidSubnet> {
         let invalid = || InvalidSubnet(text.to_owned());
         let (address, prefix) = text.split_once('/').ok_or_else(invalid)?;
@@ -116,48 +120,48 @@ impl Subnet {
         }
     }
 
-    /// The address, including the bits after the prefix.
+    /// Returns the address, including its host bits.
     pub fn address(self) -> IpAddr {
         self.address
     }
 
-    /// Length of the prefix.
+    /// Returns the prefix length.
     pub fn prefix(self) -> u8 {
         self.prefix
     }
 
-    /// The family of its addresses.
+    /// Returns the IP family.
     pub fn family(self) -> IpFamily {
         IpFamily::from_address(self.address)
     }
 
-    /// The same subnet, with the bits after the prefix cleared.
+    /// Returns the subnet with its host bits cleared.
     pub fn network(self) -> Self {
         Self { address: from_bits(to_bits(self.address) & self.mask()), prefix: self.prefix }
     }
 
-    /// Number of addresses, including the first and the last.
+    /// Returns the number of addresses, including the first and the last.
     pub fn size(self) -> u128 {
         1u128.checked_shl(self.host_bits()).unwrap_or(u128::MAX)
     }
 
-    /// The `n`-th address; `None` after the end.
+    /// Returns the address at offset `n`, or `None` if it is outside the subnet.
     pub fn nth(self, n: u128) -> Option<IpAddr> {
         (n < self.size()).then(|| from_bits(to_bits(self.network().address) + n))
     }
 
-    /// The last address. For IPv4 this is the broadcast address.
+    /// Returns the last address, which for IPv4 is the broadcast address.
     pub fn last(self) -> IpAddr {
         from_bits(to_bits(self.address) | !self.mask())
     }
 
-    /// Whether it contains an address.
+    /// Returns whether the subnet contains `address`.
     pub fn contains(self, address: IpAddr) -> bool {
         IpFamily::from_address(address) == self.family()
             && to_bits(address) & self.mask() == to_bits(self.address) & self.mask()
     }
 
-    /// Whether it has an address in common with another.
+    /// Returns whether the two subnets have any address in common.
     pub fn overlaps(self, other: Self) -> bool {
         self.contains(other.address) && self.prefix <= other.prefix
             || other.contains(self.address) && other.prefix <= self.prefix

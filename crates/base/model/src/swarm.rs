@@ -1,4 +1,4 @@
-//! The cluster as a whole: its specification and its join tokens.
+//! Cluster-wide settings and join tokens.
 
 use crate::id::ClusterId;
 use crate::node::TlsInfo;
@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 
 /// The highest cluster feature version that this release supports, and the version of new clusters.
 ///
-/// An upgraded cluster keeps its version, and writes only what the previous release can read, until an operator
-/// raises it.
+/// An upgraded cluster keeps its version, and writes only what the previous release can read, until an
+/// operator raises it.
 ///
 /// | version | adds |
 /// |---|---|
@@ -23,66 +23,67 @@ pub const FEATURE_VERSION: u32 = 1;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Cluster {
-    /// Id.
+    /// Cluster ID.
     #[serde(rename = "ID")]
     pub id: ClusterId,
-    /// Version.
+    /// Object version for optimistic concurrency control.
     pub version: Version,
-    /// When it was created in the store.
+    /// Creation time.
     #[serde(with = "empty_as_none")]
     pub created_at: Option<Time>,
-    /// When it last changed in the store.
+    /// Time of the last update.
     #[serde(with = "empty_as_none")]
     pub updated_at: Option<Time>,
-    /// The operator's specification.
+    /// Operator-defined settings.
     pub spec: SwarmSpec,
     /// Root certificate and issuer.
     #[serde(rename = "TLSInfo")]
     pub tls_info: TlsInfo,
-    /// Whether the CA is being replaced.
+    /// Whether a root CA rotation is in progress.
     pub root_rotation_in_progress: bool,
-    /// Pools for overlay subnets.
+    /// Address pools from which overlay subnets are allocated.
     pub default_addr_pool: Vec<String>,
-    /// Prefix length of those subnets.
+    /// Prefix length of the subnets allocated from the default pools.
     pub subnet_size: u32,
     /// VXLAN port.
     pub data_path_port: u32,
-    /// The formats that the store may contain, and that every node must support. See [`FEATURE_VERSION`].
+    /// Active feature version. It determines the formats that the store may contain and that every node must
+    /// support. See [`FEATURE_VERSION`].
     #[serde(rename = "GantryFeatureVersion", skip_serializing_if = "is_zero")]
     pub feature_version: u32,
 }
 
-/// The operator's specification of the cluster.
+/// Operator-defined cluster settings.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SwarmSpec {
-    /// Name: `default`.
+    /// Cluster name, which is `default`.
     #[serde(deserialize_with = "nullable")]
     pub name: String,
-    /// Labels.
+    /// User-defined key-value metadata.
     #[serde(deserialize_with = "nullable")]
     pub labels: BTreeMap<String, String>,
-    /// Orchestration.
+    /// Task history settings.
     #[serde(deserialize_with = "nullable")]
     pub orchestration: OrchestrationConfig,
-    /// Raft.
+    /// Raft snapshot and timing settings.
     #[serde(deserialize_with = "nullable")]
     pub raft: RaftConfig,
-    /// Dispatcher.
+    /// Agent heartbeat settings.
     #[serde(deserialize_with = "nullable")]
     pub dispatcher: DispatcherConfig,
-    /// CA.
+    /// Certificate authority settings.
     #[serde(rename = "CAConfig", deserialize_with = "nullable")]
     pub ca_config: CaConfig,
-    /// Defaults of tasks.
+    /// Defaults for new tasks.
     #[serde(deserialize_with = "nullable")]
     pub task_defaults: TaskDefaults,
-    /// Encryption of managers' disks.
+    /// Settings for encrypting manager data at rest.
     #[serde(deserialize_with = "nullable")]
     pub encryption_config: EncryptionConfig,
 }
 
-/// Orchestration.
+/// Orchestrator settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct OrchestrationConfig {
@@ -91,11 +92,11 @@ pub struct OrchestrationConfig {
     pub task_history_retention_limit: Option<i64>,
 }
 
-/// Raft.
+/// Raft snapshot and timing settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RaftConfig {
-    /// Entries between snapshots.
+    /// Number of log entries between snapshots.
     #[serde(deserialize_with = "nullable")]
     pub snapshot_interval: u64,
     /// Number of old snapshots that are kept.
@@ -103,7 +104,7 @@ pub struct RaftConfig {
     /// Number of entries that are kept for slow followers.
     #[serde(deserialize_with = "nullable")]
     pub log_entries_for_slow_followers: u64,
-    /// Number of ticks without a leader until an election.
+    /// Number of ticks without leader contact before a follower starts an election.
     #[serde(deserialize_with = "nullable")]
     pub election_tick: i64,
     /// Number of ticks between heartbeats.
@@ -111,37 +112,37 @@ pub struct RaftConfig {
     pub heartbeat_tick: i64,
 }
 
-/// Dispatcher.
+/// Dispatcher settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DispatcherConfig {
-    /// Interval of the agents' heartbeats in nanoseconds; 0 means 5 s.
+    /// Agent heartbeat interval in nanoseconds; 0 means 5 s.
     #[serde(deserialize_with = "nullable")]
     pub heartbeat_period: i64,
 }
 
-/// CA.
+/// Certificate authority settings.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CaConfig {
     /// Lifetime of a node's certificate in nanoseconds; 0 means 90 days.
     #[serde(deserialize_with = "nullable")]
     pub node_cert_expiry: i64,
-    /// External certificate authorities. They are refused.
+    /// External certificate authorities. Unsupported, and rejected if set.
     #[serde(rename = "ExternalCAs", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub external_cas: Vec<ExternalCa>,
-    /// Certificate (PEM) for replacing the CA. It is refused.
+    /// PEM-encoded replacement CA certificate. Unsupported, and rejected if set.
     #[serde(rename = "SigningCACert", skip_serializing_if = "String::is_empty")]
     pub signing_ca_cert: String,
-    /// Key for replacing the CA. It is refused.
+    /// Replacement CA key. Unsupported, and rejected if set.
     #[serde(rename = "SigningCAKey", skip_serializing_if = "String::is_empty")]
     pub signing_ca_key: String,
-    /// A counter. Changing it replaces the CA.
+    /// Counter that forces a CA rotation when it changes.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub force_rotate: u64,
 }
 
-// The key is secret even though it is refused.
+// Omit the signing key, which is sensitive even though it is rejected.
 impl std::fmt::Debug for CaConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("CaConfig")
@@ -155,29 +156,29 @@ impl std::fmt::Debug for CaConfig {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ExternalCa {
-    /// `cfssl`.
+    /// Signing protocol: `cfssl`.
     pub protocol: String,
-    /// Its address.
+    /// URL of the CA.
     #[serde(rename = "URL")]
     pub url: String,
-    /// Options of the protocol.
+    /// Protocol-specific options.
     #[serde(deserialize_with = "nullable")]
     pub options: BTreeMap<String, String>,
-    /// Its certificate, as PEM.
+    /// PEM-encoded CA certificate.
     #[serde(rename = "CACert")]
     pub ca_cert: String,
 }
 
-/// Defaults of tasks.
+/// Cluster-wide defaults for tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskDefaults {
-    /// Log driver.
+    /// Log driver for services that do not specify one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_driver: Option<crate::service::LogDriver>,
 }
 
-/// Encryption of managers' disks.
+/// Settings for encrypting manager data at rest.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EncryptionConfig {
@@ -186,13 +187,13 @@ pub struct EncryptionConfig {
     pub auto_lock_managers: bool,
 }
 
-/// The two join tokens. They are secret.
+/// The secret tokens that nodes use to join the cluster.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct JoinTokens {
-    /// For workers.
+    /// Token for joining as a worker.
     pub worker: String,
-    /// For managers.
+    /// Token for joining as a manager.
     pub manager: String,
 }
 

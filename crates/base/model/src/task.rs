@@ -20,65 +20,65 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 string_enum! {
-    /// The progress of a task, in SwarmKit's order. The same values are used for its desired state.
+    /// The observed or desired state of a task, ordered as in SwarmKit.
     #[derive(Default)]
     TaskState, "task state":
-    /// Created, but without addresses.
+    /// Created, but addresses are not yet allocated.
     #[default]
     New = "new",
-    /// Waits for a node.
+    /// Waiting to be scheduled.
     Pending = "pending",
     /// Assigned to a node.
     Assigned = "assigned",
-    /// The node knows about it.
+    /// Accepted by the node.
     Accepted = "accepted",
-    /// The node pulls the image and creates the container.
+    /// The node is pulling the image and creating the container.
     Preparing = "preparing",
-    /// Prepared, and could start.
+    /// Prepared and ready to start.
     Ready = "ready",
-    /// Is being started.
+    /// The container is starting.
     Starting = "starting",
-    /// Runs (and is healthy).
+    /// The container is running and has passed any health check.
     Running = "running",
-    /// Ended by itself with success.
+    /// Exited successfully.
     Complete = "complete",
-    /// Stopped as wanted.
+    /// Stopped on request.
     Shutdown = "shutdown",
-    /// Ended with an error.
+    /// Exited with an error.
     Failed = "failed",
-    /// The node could not prepare it.
+    /// The node failed to prepare the task.
     Rejected = "rejected",
-    /// Only as a desired state: to be removed with its history.
+    /// To be removed along with its history. Used only as a desired state.
     Remove = "remove",
-    /// Its node has been gone for a long time.
+    /// The task's node has been down for too long.
     Orphaned = "orphaned",
 }
 
 impl TaskState {
-    /// Whether the container has ended, or will never run.
+    /// Returns whether the container has exited or will never run.
     pub fn is_terminal(self) -> bool {
         self > Self::Running
     }
 }
 
-/// What a node has to do with a task. A later goal replaces an earlier one, but never the other way round.
+/// The action that a node must take for a task. Goals only advance, in declaration order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Goal {
-    /// Prepare it, but do not start it.
+    /// Prepare the task without starting it.
     Prepare,
-    /// Run it.
+    /// Run the task.
     Run,
-    /// Stop it, but keep the container for its logs.
+    /// Stop the task, but keep its container for the logs.
     Stop,
-    /// Stop it, and remove the container.
+    /// Stop the task and remove its container.
     Remove,
-    /// Remove it without a report, because the cluster has forgotten the task.
+    /// Remove the task without reporting status, because it no longer exists in the cluster.
     Gone,
 }
 
 impl Goal {
-    /// The node's goal for a desired state. (The desired state of a job's task is `complete`, which means to
-    /// run it to its end.)
+    /// Returns the goal for a desired state. Job tasks have the desired state `complete`, which means run to
+    /// completion.
     pub fn from_desired_state(desired: TaskState) -> Self {
         match desired {
             state if state <= TaskState::Ready => Self::Prepare,
@@ -93,114 +93,114 @@ impl Goal {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Task {
-    /// Id.
+    /// Task ID.
     #[serde(rename = "ID")]
     pub id: TaskId,
-    /// Version.
+    /// Object version for optimistic concurrency control.
     pub version: Version,
-    /// When it was created in the store.
+    /// Creation time.
     #[serde(with = "empty_as_none")]
     pub created_at: Option<Time>,
-    /// When it last changed in the store.
+    /// Time of the last update.
     #[serde(with = "empty_as_none")]
     pub updated_at: Option<Time>,
-    /// Name, for attachments.
+    /// Task name. Set only for network attachments.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Labels.
+    /// Key-value metadata.
     #[serde(deserialize_with = "nullable")]
     pub labels: BTreeMap<String, String>,
-    /// Its specification. It is a copy, so that changes of the service do not affect it.
+    /// Snapshot of the service's task template, unaffected by later service updates.
     pub spec: Shared<TaskSpec>,
-    /// Version of the service's template from which it was made.
+    /// Revision of the template from which the task was created.
     #[serde(rename = "GantrySpecVersion")]
     pub spec_version: u64,
-    /// Id of the service; empty for attachments.
+    /// Service ID; empty for network attachments.
     #[serde(rename = "ServiceID", skip_serializing_if = "ServiceId::is_empty")]
     pub service_id: ServiceId,
     /// Name of the service, for container names and DNS.
     #[serde(rename = "GantryServiceName", skip_serializing_if = "String::is_empty")]
     pub service_name: String,
-    /// Labels of the service at the time of the task's creation, for templates.
+    /// Service labels at the time the task was created, for template expansion.
     #[serde(
         rename = "GantryServiceLabels",
         deserialize_with = "nullable",
         skip_serializing_if = "BTreeMap::is_empty"
     )]
     pub service_labels: BTreeMap<String, String>,
-    /// Slot number: from 1 for replicated services, and 0 for global ones.
+    /// Slot number: 1-based for replicated services, and 0 for global services.
     #[serde(skip_serializing_if = "is_zero")]
     pub slot: u64,
-    /// Id of the node; empty while it waits for one.
+    /// Node ID; empty until the task is scheduled.
     #[serde(rename = "NodeID", skip_serializing_if = "NodeId::is_empty")]
     pub node_id: NodeId,
-    /// The observed state. The node's agent writes it; before the task has a node, the managers do.
+    /// Observed status. Written by managers until the task is assigned, then by the node's agent.
     pub status: TaskStatus,
     /// The desired state. Only the managers write it.
     pub desired_state: TaskState,
-    /// Its addresses in each network.
+    /// The task's addresses on each network.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub networks_attachments: Vec<NetworkAttachment>,
-    /// Ports that are published on the node itself, with their numbers.
+    /// Ports published directly on the task's node.
     #[serde(
         rename = "GantryHostPorts",
         deserialize_with = "nullable",
         skip_serializing_if = "Vec::is_empty"
     )]
     pub host_ports: Vec<PortConfig>,
-    /// The berth of its predecessor, if it shares that one's addresses, ports and sockets.
+    /// Shared sandbox inherited from the task's predecessor, including its addresses, ports and sockets.
     #[serde(rename = "GantryInheritedBerth", skip_serializing_if = "Option::is_none")]
     pub inherited_sandbox: Option<TaskId>,
-    /// The task on another node whose memory and addresses it gets.
+    /// Source of a live migration, whose memory and addresses this task takes over.
     #[serde(rename = "GantryMovedFrom", skip_serializing_if = "Option::is_none")]
     pub moved_from: Option<Box<MigrationOrigin>>,
-    /// The generic resources of its node that it has until it ends.
+    /// Generic resources that the task holds on its node until it exits.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub assigned_generic_resources: Vec<GenericResource>,
-    /// The volumes that its node must have. The scheduler sets them together with the node.
+    /// Volumes that must exist on the node. Set by the scheduler when it assigns the task.
     #[serde(rename = "GantryVolumes", skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<TaskVolume>,
-    /// Earliest start of a replacement; `None` means at once.
+    /// Earliest start time of a replacement task; `None` means immediately.
     #[serde(rename = "GantryStartAfter", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub start_after: Option<Time>,
-    /// How often the restart policy has replaced the task of its slot since the service last changed.
+    /// Number of restarts in this slot under the restart policy since the service last changed.
     #[serde(rename = "GantryRestartCount", skip_serializing_if = "is_zero")]
     pub restart_count: u32,
-    /// Iteration of the job that it belongs to.
+    /// Job iteration to which the task belongs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job_iteration: Option<Version>,
-    /// When it was first seen running, by the managers' clock. The store sets this.
+    /// Time at which the task was first observed running, by the managers' clock. Set by the store.
     #[serde(rename = "GantryRunningAt", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub running_at: Option<Time>,
-    /// When its end was seen, by the managers' clock. The store sets this.
+    /// Time at which the task was observed to have finished, by the managers' clock. Set by the store.
     #[serde(rename = "GantryEndedAt", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Time>,
-    /// The span of the request that caused it, as in [`crate::service::Service::trace`]. Empty if it replaces a task that has
-    /// failed or had to leave its node.
+    /// Trace context of the request that caused the task, as in [`crate::service::Service::trace`]. Empty for
+    /// replacements of failed or evicted tasks.
     #[serde(rename = "GantryTrace", skip_serializing_if = "String::is_empty")]
     pub trace: String,
-    /// What it does for a run of its job.
+    /// The task's assignment within a job run.
     #[serde(rename = "GantryWork", skip_serializing_if = "Option::is_none")]
     pub work: Option<Box<WorkItem>>,
 }
 
 impl Task {
-    /// Whether a user has stopped or removed its container, which then is not replaced.
+    /// Returns whether a user stopped or removed the container. Such a task is not replaced.
     pub fn is_stopped_by_user(&self) -> bool {
         self.status.condition == Some(TaskCondition::Stopped)
     }
 
-    /// Whether its container keeps running although its health check fails.
+    /// Returns whether the container is still running despite a failing health check.
     pub fn is_unhealthy(&self) -> bool {
         self.status.condition == Some(TaskCondition::Unhealthy) && !self.status.state.is_terminal()
     }
 
-    /// Whether a user has paused its container.
+    /// Returns whether a user has paused the container.
     pub fn is_paused(&self) -> bool {
         self.status.condition == Some(TaskCondition::Paused) && !self.status.state.is_terminal()
     }
 
-    /// Whether its program has run, or may start at any moment.
+    /// Returns whether the task's process has run or could start at any moment.
     pub fn may_have_run(&self) -> bool {
         match self.status.state {
             TaskState::New | TaskState::Pending | TaskState::Rejected => false,
@@ -210,30 +210,31 @@ impl Task {
         }
     }
 
-    /// The run for which it works.
+    /// Returns the ID of the job run that the task belongs to.
     pub fn run_id(&self) -> Option<RunId> {
         self.work.as_ref().map(|work| RunId::new(&self.service_id, work.run))
     }
 
-    /// Its berth, if it has listening sockets. A berth has the id of its first task.
+    /// Returns the shared sandbox ID if the task has listening sockets. It is the ID of the sandbox's first
+    /// task.
     pub fn shared_sandbox(&self) -> Option<&TaskId> {
         let has_sockets = !self.spec.handover.sockets.is_empty();
         has_sockets.then(|| self.inherited_sandbox.as_ref().unwrap_or(&self.id))
     }
 
-    /// The container that does its work, if it has none of its own.
+    /// Returns the resident job invocation, if the task runs in another task's container.
     pub fn call(&self) -> Option<&ResidentCall> {
         self.work.as_ref()?.call.as_ref()
     }
 
-    /// The name that its service asks for, with the number of its slot.
+    /// Returns the service's custom container name with the slot number substituted, if one is set.
     pub fn asked_name(&self) -> Option<String> {
         let asked = &self.spec.container_spec.as_ref()?.container_name;
         (!asked.is_empty()).then(|| asked.replace("{{.Task.Slot}}", &self.slot.to_string()))
     }
 
-    /// The name of its container: `web.2.ID`, or `web.NODE.ID` for a task of a global service. An attachment
-    /// has its own name.
+    /// Returns the default container name: `web.2.ID`, or `web.NODE.ID` for a global service. Attachments use
+    /// their own name.
     pub fn container_name(&self) -> String {
         let Self { service_name, id, .. } = self;
         match self.slot {
@@ -248,24 +249,25 @@ impl Task {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskVolume {
-    /// Its name on the node.
+    /// Volume name on the node.
     pub name: String,
-    /// The random id that the node stores beside the data. Managers send an empty one until they know it.
+    /// Random ID that the node stores with the data. Empty until the managers have learned it.
     #[serde(rename = "ID", skip_serializing_if = "String::is_empty")]
     pub id: String,
-    /// The mount point, if a node reports an anonymous volume. Managers cannot see an image's `VOLUME`s.
+    /// Mount point of an anonymous volume. Reported by the node, because managers cannot see an image's
+    /// `VOLUME` instructions.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub anonymous_path: String,
 }
 
-/// The task from which another one has moved.
+/// The source task of a live migration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct MigrationOrigin {
-    /// Its id.
+    /// Source task ID.
     #[serde(rename = "TaskID")]
     pub task: TaskId,
-    /// The host name of its container, which the program still knows.
+    /// Hostname of the source container, which the migrated process still uses.
     pub hostname: String,
 }
 
@@ -273,24 +275,24 @@ pub struct MigrationOrigin {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskStatus {
-    /// When it last changed.
+    /// Time of the last status change.
     #[serde(with = "empty_as_none")]
     pub timestamp: Option<Time>,
-    /// State.
+    /// Observed state.
     pub state: TaskState,
-    /// A description of the present step.
+    /// Description of the current step.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// The complete error message, if something went wrong.
+    /// Full error message; empty if there is no error.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub err: String,
-    /// What a pending task waits for, if the planner acts on that.
+    /// Reason the task is pending, for causes that the planner acts on.
     #[serde(rename = "GantryPendingCause", skip_serializing_if = "Option::is_none")]
     pub pending_cause: Option<PendingCause>,
-    /// What the state does not say about a container with Compose's lifecycle. `err` describes it.
+    /// Additional container condition under the Compose lifecycle. `err` holds the details.
     #[serde(rename = "GantryCondition", skip_serializing_if = "Option::is_none")]
     pub condition: Option<TaskCondition>,
-    /// The container.
+    /// Container status, once the container exists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container_status: Option<TaskContainerStatus>,
     /// Ports that the node itself publishes.
@@ -299,64 +301,65 @@ pub struct TaskStatus {
 }
 
 string_enum! {
-    /// Why a container does not serve. Unlike a task's state, this can change back until the task ends.
+    /// The reason a container is not serving. Unlike the task state, a condition is reversible until the task
+    /// finishes.
     TaskCondition, "task condition":
-    /// It runs, and its health check fails.
+    /// The container is running but failing its health check.
     Unhealthy = "unhealthy",
-    /// A user has paused it.
+    /// A user paused the container.
     Paused = "paused",
-    /// A user has stopped or removed it.
+    /// A user stopped or removed the container.
     Stopped = "stopped",
-    /// Its program could not be started, and so has written nothing.
+    /// The process could not be started, so it has not written any data.
     StartFailed = "start-failed",
 }
 
-/// Why a task is pending. A quota comes with its limit at that time.
+/// The reason a task is pending. Quota variants carry the limit that was in effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PendingCause {
     /// No node passes the scheduler's filters.
     NoNode,
-    /// Its data is out of reach. Stopping other tasks would not help.
+    /// The task's volume data is unavailable. Preempting other tasks would not help.
     Volume,
-    /// Its owner's CPU quota is used up. In billionths of a CPU.
+    /// The owner's CPU quota (in billionths of a CPU) is exhausted.
     CpuQuota(i64),
-    /// Its owner's memory quota is used up. In bytes.
+    /// The owner's memory quota (in bytes) is exhausted.
     MemoryQuota(i64),
-    /// Its owner's storage quota is used up. In bytes.
+    /// The owner's storage quota (in bytes) is exhausted.
     StorageQuota(i64),
 }
 
 impl PendingCause {
-    /// Whether a quota is used up.
+    /// Returns whether the cause is an exhausted quota.
     pub fn is_quota(self) -> bool {
         matches!(self, Self::CpuQuota(_) | Self::MemoryQuota(_) | Self::StorageQuota(_))
     }
 }
 
-/// The container of a task.
+/// The status of a task's container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TaskContainerStatus {
-    /// Id.
+    /// Container ID.
     #[serde(rename = "ContainerID")]
     pub container_id: ReportedContainerId,
-    /// Process id on the node.
+    /// Process ID on the node.
     #[serde(rename = "PID")]
     pub pid: i64,
-    /// Exit code, after it has ended.
+    /// Exit code, once the container has exited.
     #[serde(rename = "ExitCode")]
     pub exit_code: i64,
-    /// Its host name, with templates filled in; empty means the first twelve digits of its id.
+    /// Hostname after template expansion; empty means the first 12 digits of the container ID.
     #[serde(rename = "GantryHostname", skip_serializing_if = "String::is_empty")]
     pub hostname: String,
-    /// Its volumes whose data exists only on this node.
+    /// Mounted volumes whose data exists only on this node.
     #[serde(rename = "GantryVolumes", skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<TaskVolume>,
 }
 
 impl TaskContainerStatus {
-    /// The DNS names of the container besides the task's name: its host name, and its short id, which is also
-    /// the default host name.
+    /// Returns the container's DNS names other than the task name: its hostname and its short ID, which is
+    /// also the default hostname.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         [self.hostname.as_str(), self.container_id.short()].into_iter().filter(|name| !name.is_empty())
     }
@@ -366,7 +369,7 @@ impl TaskContainerStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PortStatus {
-    /// Ports.
+    /// Published host ports.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<PortConfig>,
 }
@@ -375,7 +378,7 @@ pub struct PortStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkAttachment {
-    /// Id of the network.
+    /// Network ID.
     #[serde(rename = "GantryNetworkID")]
     pub network_id: NetworkId,
     /// Addresses with their prefix length: `10.0.1.7/24`.
@@ -393,7 +396,7 @@ impl Keyed for Task {
         self.id.clone()
     }
 
-    /// A node's report must not come back to it as a change.
+    /// Ignores status fields, so that a node's own reports are not echoed back to it as changes.
     fn is_as(&self, other: &Self) -> bool {
         let Self {
             id,
@@ -417,7 +420,7 @@ impl Keyed for Task {
             job_iteration,
             running_at: _,
             ended_at: _,
-            // These are there from the beginning, and stay.
+            // These fields never change after the node first receives the task.
             assigned_generic_resources: _,
             volumes: _,
             restart_count: _,

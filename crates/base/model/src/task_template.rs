@@ -1,6 +1,8 @@
-//! The templates in a service's specification, which are filled in for each task: `{{.Service.Name}}`,
-//! `{{.Node.Hostname}}`, `{{.Task.Slot}}`, `{{index .Service.Labels "key"}}`. Secrets and configs can also
-//! use `{{env "NAME"}}`, `{{secret "target"}}` and `{{config "target"}}`.
+//! Per-task expansion of templates in a service spec.
+//!
+//! Examples are `{{.Service.Name}}`, `{{.Node.Hostname}}`, `{{.Task.Slot}}` and
+//! `{{index .Service.Labels "key"}}`. Secrets and configs can also use `{{env "NAME"}}`,
+//! `{{secret "target"}}` and `{{config "target"}}`.
 
 use crate::container::Mount;
 use crate::service::{ContainerSpec, ServiceSpec};
@@ -10,13 +12,13 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt::Display;
 
-/// Why a template cannot be filled in.
+/// The error returned when a template cannot be expanded.
 #[derive(Debug, thiserror::Error, PartialEq)]
 #[error("template {template:?}")]
 pub struct TemplateError {
-    /// The template.
+    /// Source text of the template.
     pub template: String,
-    /// The cause.
+    /// The underlying parse or execution error.
     #[source]
     pub source: Error,
 }
@@ -25,31 +27,31 @@ pub struct TemplateError {
 #[derive(Debug, Clone)]
 pub struct TaskValues(Value);
 
-/// The data of one task.
+/// The service, node and task properties that templates can use.
 #[derive(Debug, Clone, Copy)]
 pub struct TemplateInput<'a> {
-    /// The service's id.
+    /// The service ID.
     pub service_id: &'a str,
     /// The service's name.
     pub service_name: &'a str,
     /// The service's labels.
     pub service_labels: &'a BTreeMap<String, String>,
-    /// The node's id.
+    /// The node ID.
     pub node_id: &'a str,
-    /// The node's host name.
+    /// The node's hostname.
     pub hostname: &'a str,
-    /// The node's operating system and architecture, in the kernel's words.
+    /// The node's operating system and architecture, as reported by the kernel.
     pub platform: (&'a str, &'a str),
-    /// The task's id.
+    /// The task ID.
     pub task_id: &'a str,
     /// The task's name: `service.slot.id`.
     pub task_name: &'a str,
-    /// The task's slot. For tasks of global services, this is the node's id.
+    /// The task's slot, or the node ID for a global service.
     pub slot: &'a str,
 }
 
 impl TaskValues {
-    /// The template values of a task.
+    /// Builds the template values for a task.
     pub fn from_input(facts: &TemplateInput<'_>) -> Self {
         Self(json!({
             "Service": {"ID": facts.service_id, "Name": facts.service_name, "Labels": facts.service_labels},
@@ -62,7 +64,12 @@ impl TaskValues {
         }))
     }
 
-    /// Fills in a template.
+    /// Expands a template.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the template has a syntax error or cannot be executed, for example because it uses an unknown
+    /// field.
     pub fn expand(&self, text: &str) -> Result<String, TemplateError> {
         if !text.contains("{{") {
             return Ok(text.to_owned());
@@ -71,13 +78,21 @@ impl TaskValues {
             .map_err(|source| TemplateError { template: text.to_owned(), source })
     }
 
-    /// Fills in the template of a secret or config, with additional functions. The error does not contain the
-    /// text, which may be secret.
+    /// Expands a secret or config template with additional functions.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the template cannot be parsed or executed, or if a function fails. The error omits the
+    /// template text, which may be secret.
     pub fn expand_with<E: Display>(&self, text: &str, functions: Functions<'_, E>) -> Result<String, Error> {
         Template::parse(text)?.run_with(&self.0, functions)
     }
 
-    /// Fills in all templates in a mount: source, target, and the labels and driver options of a volume.
+    /// Expands the templates in a mount's source, target, volume labels and driver options.
+    ///
+    /// # Errors
+    ///
+    /// Fails if any of these templates cannot be parsed or executed.
     pub fn expand_mount(&self, mount: &Mount) -> Result<Mount, TemplateError> {
         let mut mount = mount.clone();
         mount.source = self.expand(&mount.source)?;
@@ -92,7 +107,11 @@ impl TaskValues {
     }
 }
 
-/// Checks whether the templates of a service can be filled in, with the data of an imaginary task.
+/// Validates a service's templates by expanding them for a placeholder task.
+///
+/// # Errors
+///
+/// Fails if a template in the environment, hostname or mounts cannot be parsed or executed.
 pub fn check(service: &ServiceSpec, container: &ContainerSpec) -> Result<(), TemplateError> {
     let values = TaskValues::from_input(&TemplateInput {
         service_id: "service",

@@ -1,4 +1,5 @@
-//! The volumes of tasks: which mounts hold data, and what managers and nodes tell each other about them.
+//! Task volumes: detection of mounts that hold persistent data, and the volume information exchanged by
+//! managers and nodes.
 
 use crate::container::Mount;
 use crate::digest::Digest;
@@ -9,23 +10,24 @@ use crate::task_template::{TaskValues, TemplateInput};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// With the value `true`, this label marks a volume whose content may be lost. It does not tie its service to a node.
+/// Label that, when `true`, marks a volume as disposable. Such a volume does not pin its service to a node.
 pub const CACHE_LABEL: &str = "gantry.cache";
 
 /// The label that Docker puts on anonymous volumes.
 pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
-/// Stand for the values of templates that are not known. They cannot occur in a volume's name.
+/// Placeholders for unknown template values. They cannot occur in a valid volume name.
 const ANY_NODE: &str = "\u{1}";
 const ANY_TASK: &str = "\u{2}";
 const ANY_SLOT: &str = "\u{3}";
 
-/// Directories of the operating system. A bind mount of one means that of whichever node runs the container.
+/// System directories. A bind mount of one refers to the local directory on whichever node runs the
+/// container.
 const SYSTEM_DIRECTORIES: [&str; 12] = [
     "/bin", "/boot", "/dev", "/lib", "/lib64", "/proc", "/run", "/sbin", "/sys", "/usr", "/var/log",
     "/var/run",
 ];
-/// Other paths that every node has. What is below them may be an application's data.
+/// Other paths that exist on every node. Their descendants may hold application data.
 const SYSTEM_PATHS: [&str; 16] = [
     "",
     "/etc",
@@ -48,18 +50,19 @@ const SYSTEM_PATHS: [&str; 16] = [
 /// The named volumes of a node, by [`inventory_key`].
 pub type Inventory = BTreeMap<String, LocalVolume>;
 
-/// What a node has under a volume's name.
+/// The state of a named volume on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LocalVolume {
     /// A cache, or a volume with a driver or mount options. Its data does not depend on the node.
     Portable,
     /// An empty directory that no task has used.
     Empty,
-    /// A directory with data, and its [`TaskVolume::id`]. The id is empty if no task has used it.
+    /// A directory with data, and its [`TaskVolume::id`]. The ID is empty if no task has used the volume.
     Data(String),
 }
 
-/// Returns the key of a volume in an [`Inventory`]. It is a hash, because a user may read nodes but not all volumes.
+/// Returns a volume's key in an [`Inventory`]. The name is hashed because users who can read nodes may not be
+/// permitted to see every volume.
 pub fn inventory_key(name: &str) -> String {
     short_hash(name)
 }
@@ -68,7 +71,8 @@ fn short_hash(text: &str) -> String {
     Digest::from_content(text.as_bytes()).hex().chars().take(16).collect()
 }
 
-/// Whether a volume with this driver, these options and these labels keeps data that exists only on its node.
+/// Returns whether a volume with the given driver, options and labels holds data that exists only on its
+/// node.
 pub fn is_node_bound(
     driver: &str,
     options: &BTreeMap<String, String>,
@@ -81,7 +85,7 @@ fn is_cache(labels: &BTreeMap<String, String>) -> bool {
     labels.get(CACHE_LABEL).is_some_and(|value| value == "true")
 }
 
-/// Whether a clean absolute path belongs to the operating system or is a socket, and so is no application's data.
+/// Returns whether a normalized absolute path is a system path or a socket, rather than application data.
 pub fn is_system_path(path: &str) -> bool {
     let path = path.trim_end_matches('/');
     SYSTEM_PATHS.contains(&path)
@@ -89,19 +93,19 @@ pub fn is_system_path(path: &str) -> bool {
         || is_socket(path)
 }
 
-/// Whether a clean absolute path may hold the data of the application in `project_dir`, which may itself be below a
-/// system directory such as `/usr`.
+/// Returns whether a normalized absolute path may hold data of the application in `project_dir`. The project
+/// may itself be under a system directory such as `/usr`.
 pub fn is_application_path(path: &str, project_dir: &str) -> bool {
     !is_system_path(path) || is_below(path, project_dir) && !is_socket(path)
 }
 
-/// Whether what a container writes to a clean absolute path is an application's data.
+/// Returns whether writes to a normalized absolute path count as application data.
 pub fn is_data_path(path: &str) -> bool {
-    // People keep projects and databases in these system directories.
+    // These system directories commonly hold projects and databases.
     ["/usr/local", "/usr/src"].iter().any(|projects| is_application_path(path, projects))
 }
 
-/// Whether a path is a directory or lies in it. Nothing counts as lying in the root directory.
+/// Returns whether `path` equals `directory` or is inside it. Always false if `directory` is the root.
 pub fn is_below(path: &str, directory: &str) -> bool {
     let directory = directory.trim_end_matches('/');
     !directory.is_empty()
@@ -113,27 +117,28 @@ fn is_socket(path: &str) -> bool {
 }
 
 impl Mount {
-    /// Whether it mounts a volume.
+    /// Returns whether this is a volume mount.
     pub fn is_volume(&self) -> bool {
         matches!(self.r#type.as_str(), "" | "volume")
     }
 
-    /// Whether it mounts a volume that the user has not named.
+    /// Returns whether this mounts an anonymous volume.
     pub fn is_anonymous(&self) -> bool {
         let is_marked =
             self.volume_options.as_ref().is_some_and(|it| it.labels.contains_key(ANONYMOUS_LABEL));
         self.is_volume() && (self.source.is_empty() || is_marked)
     }
 
-    /// Whether it mounts a volume for which [`is_node_bound`] holds, as far as the mount tells.
+    /// Returns whether this mounts a volume that satisfies [`is_node_bound`], based only on the mount's
+    /// options.
     pub fn is_node_bound(&self) -> bool {
         let Some(volume) = &self.volume_options else { return self.is_volume() };
         let driver = volume.driver_config.clone().unwrap_or_default();
         self.is_volume() && is_node_bound(&driver.name, &driver.options, &volume.labels)
     }
 
-    /// Whether a container can write to data that its successor would mount too: a named volume that is no cache, or
-    /// a host path that is no system path.
+    /// Returns whether the mount is writable and holds data that a successor would also mount: a named volume
+    /// other than a cache, or a host path other than a system path.
     pub fn is_writable_data(&self) -> bool {
         let is_data = match self.r#type.as_str() {
             "bind" => is_data_path(&self.source),
@@ -148,24 +153,26 @@ impl Mount {
 }
 
 impl TaskSpec {
-    /// The mounts of its container.
+    /// Returns the container's mounts.
     pub fn mounts(&self) -> &[Mount] {
         self.container_spec.as_ref().map_or(&[], |container| &container.mounts)
     }
 
-    /// Whether its containers can write to data that outlives them.
+    /// Returns whether the containers can write persistent data.
     pub fn writes_data(&self) -> bool {
         self.mounts().iter().any(Mount::is_writable_data) || self.writable_volumes_from().next().is_some()
     }
 
-    /// The entries of `volumes_from` that are not read-only.
+    /// Returns the `volumes_from` entries that are not read-only.
     pub fn writable_volumes_from(&self) -> impl Iterator<Item = &String> {
         let options = self.container_spec.iter().filter_map(|container| container.host.as_deref());
         options.flat_map(|host| &host.volumes_from).filter(|from| !from.ends_with(":ro"))
     }
 
-    /// Whether two services of one application may write to the same data under different names: through
-    /// `volumes_from`, or through host paths at the same mount point, which may be nested or symbolic links.
+    /// Returns whether two services of an application may write the same data under different names.
+    ///
+    /// This can happen through `volumes_from`, or through bind mounts at the same mount point whose host
+    /// paths are nested or symlinked.
     pub fn may_alias(&self, other: &Self) -> bool {
         let [own, others] = [self, other].map(|spec| {
             let binds = spec.mounts().iter().filter(|mount| !mount.is_volume() && mount.is_writable_data());
@@ -174,7 +181,7 @@ impl TaskSpec {
         !own.is_disjoint(&others) || self.may_inherit(other)
     }
 
-    /// Whether both write data, and one of them does so through `volumes_from`.
+    /// Returns whether both specs write data and at least one does so through `volumes_from`.
     pub fn may_inherit(&self, other: &Self) -> bool {
         let inherits = self.writable_volumes_from().chain(other.writable_volumes_from()).next().is_some();
         inherits && self.writes_data() && other.writes_data()
@@ -182,7 +189,8 @@ impl TaskSpec {
 }
 
 impl ServiceSpec {
-    /// Whether the first replicas of two services of one application may write to the same volume or host path.
+    /// Returns whether the first replicas of two services in an application may write to the same volume or
+    /// host path.
     pub fn shares_data_with(&self, other: &Self) -> bool {
         let service_id = &ServiceId::default();
         let [own, others] = [self, other].map(|spec| {
@@ -194,14 +202,14 @@ impl ServiceSpec {
 }
 
 impl TaskStatus {
-    /// The local volumes of the task's container. Empty until the container exists.
+    /// Returns the container's local volumes. Empty until the container exists.
     pub fn volumes(&self) -> &[TaskVolume] {
         self.container_status.as_ref().map_or(&[], |container| &container.volumes)
     }
 }
 
 impl Task {
-    /// Its service and slot.
+    /// Returns the task's service and slot.
     pub fn replica(&self) -> Replica<'_> {
         Replica {
             service_id: &self.service_id,
@@ -211,23 +219,24 @@ impl Task {
         }
     }
 
-    /// The volumes that its node has reported.
+    /// Returns the volumes that the node reported for this task.
     pub fn reported_volumes(&self) -> &[TaskVolume] {
         self.status.volumes()
     }
 
-    /// Whether its anonymous volumes outlive it. Those of global services and of jobs do not.
+    /// Returns whether the task's anonymous volumes outlive it, which is not the case for global services and
+    /// jobs.
     pub fn keeps_anonymous_volumes(&self) -> bool {
         self.slot != 0 && self.work.is_none() && self.job_iteration.is_none()
     }
 
-    /// Whether it must not start while the container of `stopping`, on the same node, still runs. Replicas may share
-    /// data, and so may the tasks of a handover.
+    /// Returns whether this task must wait for `stopping`, on the same node, to exit because they write the
+    /// same data. Sibling replicas and tasks in a handover may share data and do not wait.
     pub fn waits_for(&self, stopping: &Task) -> bool {
         let is_sibling = self.service_id == stopping.service_id && self.slot != stopping.slot;
         let is_handover = self.service_id == stopping.service_id && !self.spec.handover.is_empty();
         let stack = self.service_labels.get(LABEL_STACK);
-        // Only a possible predecessor is worth a delay on a mere suspicion.
+        // Suspected aliasing justifies a delay only if the other task could be this task's predecessor.
         let is_renamed = stopping.desired_state >= TaskState::Remove
             && stack.is_some()
             && stack == stopping.service_labels.get(LABEL_STACK);
@@ -236,7 +245,7 @@ impl Task {
         !is_sibling && !is_handover && shares_data
     }
 
-    /// The names of the volumes and the host paths that it can write data to.
+    /// Returns the volume names and host paths to which the task can write data.
     pub fn writable_data(&self) -> BTreeSet<String> {
         // A call to a resident job has no container of its own.
         let (replica, mounts) =
@@ -250,10 +259,10 @@ impl Task {
     }
 }
 
-/// A slot of a service. The names of its volumes follow from it.
+/// A service slot, from which volume names are derived.
 #[derive(Debug, Clone, Copy)]
 pub struct Replica<'a> {
-    /// The service's id.
+    /// The service ID.
     pub service_id: &'a ServiceId,
     /// The service's name.
     pub service_name: &'a str,
@@ -264,14 +273,14 @@ pub struct Replica<'a> {
 }
 
 impl Replica<'_> {
-    /// Returns the name of the volume that a mount ties to one node. Anonymous volumes have none here, and neither
-    /// have those whose template names the node or the task.
+    /// Returns the volume name if `mount` pins this replica to a node. Returns `None` for anonymous volumes
+    /// and for name templates that refer to the node or task.
     pub fn bound_volume(&self, mount: &Mount) -> Option<String> {
         let name = self.source(mount).filter(|_| self.slot != 0 && mount.is_node_bound())?;
         (!name.is_empty() && !name.contains(ANY_NODE) && !name.contains(ANY_TASK)).then_some(name)
     }
 
-    /// Returns how its anonymous volumes are named.
+    /// Returns the naming scheme for this replica's anonymous volumes.
     pub fn anonymous_volumes(&self) -> AnonymousVolumes {
         AnonymousVolumes {
             service_id: self.service_id.clone(),
@@ -280,7 +289,7 @@ impl Replica<'_> {
         }
     }
 
-    /// Returns the names that a volume mount has on a node, in any slot.
+    /// Returns a pattern that matches the mount's volume name for any slot on the given node.
     pub fn pattern(&self, mount: &Mount, node_id: &str, hostname: &str) -> Option<NamePattern> {
         let slot = if self.slot == 0 { node_id } else { ANY_SLOT };
         self.expand(&mount.source, slot, node_id, hostname).filter(|_| mount.is_volume()).map(NamePattern)
@@ -314,7 +323,7 @@ impl Replica<'_> {
     }
 }
 
-/// Names the anonymous volumes of a slot, so that each of its tasks gets the same ones.
+/// A naming scheme that gives successive tasks in a slot the same anonymous volumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AnonymousVolumes {
     service_id: ServiceId,
@@ -323,13 +332,13 @@ pub struct AnonymousVolumes {
 }
 
 impl AnonymousVolumes {
-    /// Returns the name of the volume at a mount point. It depends on the service's id, because a later service with
-    /// the same name may belong to another team.
+    /// Returns the name of the volume mounted at `path`. It depends on the service ID, because a later
+    /// service with the same name may belong to another team.
     pub fn name(&self, path: &str) -> String {
         format!("{}{}", self.prefix(path), self.slot)
     }
 
-    /// Returns the names of that volume in all slots.
+    /// Returns a pattern that matches the volume mounted at `path` for any slot.
     pub fn pattern(&self, path: &str) -> NamePattern {
         NamePattern(self.prefix(path) + ANY_SLOT)
     }
@@ -344,7 +353,7 @@ impl AnonymousVolumes {
 pub struct NamePattern(String);
 
 impl NamePattern {
-    /// Returns those of `names` that match, each with its slot, or with 0 if the pattern has none.
+    /// Returns the matching names with their slot numbers. The slot is 0 if the pattern has none.
     pub fn matches<'n>(&self, names: &'n BTreeSet<String>) -> Vec<(&'n String, u64)> {
         let Some((prefix, _)) = self.0.split_once(ANY_SLOT) else {
             return names.get(&self.0).map(|name| (name, 0)).into_iter().collect();

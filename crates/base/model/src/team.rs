@@ -1,4 +1,4 @@
-//! Teams: the labels that say to whom services and nodes belong (docs/teams.md).
+//! Team ownership labels for services and nodes, and quota status (docs/teams.md).
 
 use crate::http_ingress::all_labels;
 use crate::names::InvalidName;
@@ -7,11 +7,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The label with the name of an owner: on a service that belongs to it, and on a node that is reserved for it.
+/// Label that names the owner of a service, or the owner for which a node is reserved.
 pub const OWNER_LABEL: &str = "gantry.owner";
-/// The label of a job that stands for a task of this outside scheduler.
+/// Label on jobs that run an external scheduler's tasks. Its value names the scheduler.
 pub const SCHEDULER_LABEL: &str = "gantry.scheduler";
-/// The longest name of an owner or of a maintenance window. With a prefix it is the name of a config.
+/// Maximum length of an owner or maintenance window name, which must form a valid config name when prefixed.
 const MAX_NAME_LEN: usize = 40;
 
 /// The value of [`OWNER_LABEL`] is not a valid name.
@@ -19,12 +19,22 @@ const MAX_NAME_LEN: usize = 40;
 #[error("label {OWNER_LABEL}: {0}")]
 pub struct InvalidOwnerLabel(InvalidName);
 
-/// Checks the name of an owner or of a maintenance window.
+/// Validates the name of an owner or maintenance window.
+///
+/// # Errors
+///
+/// Fails unless the name consists of up to 40 letters, digits, `-`, `_` or `.`, and starts and ends with a
+/// letter or digit.
 pub fn check_name(name: &str) -> Result<(), InvalidName> {
     crate::names::check_short_name(name, MAX_NAME_LEN)
 }
 
-/// The owner that the labels of a service name, or else those of its containers. Empty if there is none.
+/// Returns the owner from the service labels, falling back to the container labels. Empty if neither names an
+/// owner.
+///
+/// # Errors
+///
+/// Fails if [`check_name`] rejects the label's value.
 pub fn named_owner(spec: &ServiceSpec) -> Result<String, InvalidOwnerLabel> {
     let Some((_, name)) = all_labels(spec).filter(|(key, _)| *key == OWNER_LABEL).last() else {
         return Ok(String::new());
@@ -32,44 +42,44 @@ pub fn named_owner(spec: &ServiceSpec) -> Result<String, InvalidOwnerLabel> {
     check_name(name).map(|()| name.clone()).map_err(InvalidOwnerLabel)
 }
 
-/// How an owner stands (`GET /gantry/quotas`).
+/// An owner's quota and usage, as returned by `GET /gantry/quotas`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct QuotaStatus {
     /// The name of the owner.
     pub name: String,
-    /// Whether it has a quota. Otherwise only services name it.
+    /// Whether a quota is defined. If not, the owner appears only in service labels.
     pub has_quota: bool,
-    /// The quota as it was written.
+    /// Quota settings as the user wrote them.
     pub settings: BTreeMap<String, String>,
-    /// The quota as numbers; `None` means no limit.
+    /// Parsed limits. An unset value means unlimited.
     pub limits: QuotaValues<Option<i64>>,
-    /// What its tasks hold now.
+    /// Resources currently held by the owner's tasks.
     pub used: QuotaValues<i64>,
-    /// What the steady tasks of its services ask for.
+    /// Resources that the owner's services request in steady state.
     pub asked: QuotaValues<i64>,
-    /// Its weight.
+    /// Fair-share weight.
     pub weight: u32,
-    /// Its part of the cluster's processors or memory, whichever is larger, from 0 to 1.
+    /// Dominant share: the larger of the owner's fractions of cluster CPU and memory, from 0 to 1.
     pub share: f64,
-    /// How many of its tasks wait for the quota or for a node.
+    /// Number of tasks waiting for quota or for a node.
     pub waiting: u64,
-    /// Its services from before the quota that lack a limit.
+    /// Services that predate the quota and lack a resource limit.
     pub unbounded: Vec<String>,
 }
 
-/// One figure for each thing that a quota limits.
+/// One value for each resource that a quota limits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 #[schemars(inline)]
 pub struct QuotaValues<T> {
-    /// Billionths of a CPU.
+    /// CPU amount in billionths of a CPU.
     #[serde(rename = "NanoCPUs")]
     pub nano_cpus: T,
-    /// Bytes.
+    /// Memory in bytes.
     pub memory_bytes: T,
-    /// Bytes.
+    /// Storage in bytes.
     pub storage_bytes: T,
-    /// Services and jobs.
+    /// Number of services and jobs.
     pub services: T,
 }

@@ -1,8 +1,8 @@
-//! Templates for `--format` and for services: the part of Go's text/template that people use with Docker.
+//! The subset of Go's `text/template` commonly used with Docker, for `--format` and service specs.
 //!
-//! Fields, `index`, pipelines, variables, `if`/`else`/`with`/`range`, comparisons and Docker's functions
-//! (`json`, `join`, `split`, `upper`, `lower`, `title`, `pad`, `truncate`, `println`, `printf`, `table`). A
-//! missing field is an error, because scripts would break on a silent empty result.
+//! Supports fields, `index`, pipelines, variables, `if`/`else`/`with`/`range`, comparisons and Docker's
+//! functions (`json`, `join`, `split`, `upper`, `lower`, `title`, `pad`, `truncate`, `println`, `printf`,
+//! `table`). A missing field is an error, because an empty result would silently break scripts.
 
 mod parse;
 mod run;
@@ -11,21 +11,22 @@ use serde_json::Value;
 use std::convert::Infallible;
 use std::fmt::Display;
 
-/// Why a template cannot be used.
+/// A template parsing or execution error.
 #[derive(Debug, thiserror::Error, PartialEq)]
 pub enum Error {
-    /// It has a syntax error.
+    /// The template has a syntax error.
     #[error("template parsing error: {0}")]
     Syntax(String),
-    /// It cannot be filled in.
+    /// The template could not be executed.
     #[error("template: {0}")]
     Run(String),
 }
 
-/// The caller's own functions. They get a name and the operands, and return a value or an error.
+/// A callback for custom template functions. It receives the function name and arguments, and returns `None`
+/// for unknown names.
 pub type Functions<'a, E> = &'a dyn Fn(&str, &[Value]) -> Option<Result<Value, E>>;
 
-/// Key of the value that contains the column titles of a table.
+/// Key of the value that holds a table's column headers.
 pub const HEADERS_KEY: &str = "_heads";
 
 /// A parsed template.
@@ -35,23 +36,36 @@ pub struct Template {
 }
 
 impl Template {
-    /// Parses the text of a template.
+    /// Parses a template.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Syntax`] if the template is malformed or nested more than 100 levels deep.
     pub fn parse(text: &str) -> Result<Template, Error> {
         Ok(Template { nodes: parse::parse(text)? })
     }
 
-    /// Fills in the template with a value.
+    /// Executes the template with `data`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the template uses an undefined field, variable or function, passes invalid arguments, or
+    /// processes more than 32 MiB of data.
     pub fn run(&self, data: &Value) -> Result<String, Error> {
         self.run_with::<Infallible>(data, &|_, _| None)
     }
 
-    /// As [`Template::run`], with additional functions. They return `None` for unknown names.
+    /// Like [`Template::run`], with additional custom functions.
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as [`Template::run`], or if a custom function returns an error.
     pub fn run_with<E: Display>(&self, data: &Value, functions: Functions<'_, E>) -> Result<String, Error> {
         run::run(&self.nodes, data, functions)
     }
 }
 
-/// A piece of a template.
+/// A node in a template's syntax tree.
 #[derive(Debug, Clone, PartialEq)]
 enum Node {
     Text(String),
@@ -65,7 +79,7 @@ enum Node {
 /// Commands, each of which passes its result to the next.
 type Pipeline = Vec<Vec<Operand>>;
 
-/// A word of a command.
+/// A function name or argument in a command.
 #[derive(Debug, Clone, PartialEq)]
 enum Operand {
     /// `.A.B`; empty for the dot itself.
@@ -96,7 +110,7 @@ mod tests {
         ] {
             assert_eq!(
                 fill(&format!("{begin}{growth}"), &json!({})),
-                "! template: it handles more than 32 MiB"
+                "! template: execution processes more than 32 MiB of data"
             );
         }
     }

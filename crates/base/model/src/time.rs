@@ -1,4 +1,4 @@
-//! The times in the cluster's objects: RFC 3339 in UTC.
+//! Timestamps in cluster objects, formatted as RFC 3339 in UTC.
 
 use jiff::{SignedDuration, Timestamp};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -9,31 +9,31 @@ use std::time::Duration;
 
 /// Go's zero time, which Docker writes for "never".
 pub const NEVER: &str = "0001-01-01T00:00:00Z";
-/// How many digits managers write for the fraction of a second. With a fixed number, texts sort like times.
+/// Number of fractional digits that managers write. A fixed width makes the strings sort chronologically.
 const FRACTION_DIGITS: u8 = 9;
 
-/// A point in time.
+/// A timestamp that preserves the number of fractional digits it was parsed with.
 ///
-/// It is printed with the same number of digits as it was read with. Managers of two releases compare the
-/// same reports. If one of them treated `0.50` as `0.5`, it would see no change where the other sees one.
+/// Managers running different releases compare the same reports. If one normalized `0.50` to `0.5`, they
+/// would disagree about whether a report had changed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time {
     at: Timestamp,
     digits: u8,
 }
 
-/// The text is not a valid time.
+/// The error returned when a timestamp cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid time {0:?}: expected RFC 3339, for example 2026-01-31T12:00:00Z")]
 pub struct InvalidTime(String);
 
 impl Time {
-    /// The point in time without its format.
+    /// Returns the underlying timestamp.
     pub fn timestamp(self) -> Timestamp {
         self.at
     }
 
-    /// A later time. It is limited to the end of the calendar.
+    /// Adds `span`, saturating at the maximum timestamp.
     pub fn after(self, span: Duration) -> Self {
         let span = SignedDuration::try_from(span).unwrap_or(SignedDuration::MAX);
         self.at.checked_add(span).unwrap_or(Timestamp::MAX).into()

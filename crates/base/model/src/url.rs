@@ -1,13 +1,14 @@
 //! URLs: removing credentials before display, and parsing the `http:PORT/PATH` form of labels.
 
-/// A text whose web addresses have no `user:password@`. A user alone goes too, because it may be a token.
+/// Strips `user:password@` from every URL in `text`. A bare username is also stripped, because it may be a
+/// token.
 pub fn without_logins(text: &str) -> String {
     let mut parts = text.split("://");
     let mut shown = parts.next().unwrap_or_default().to_owned();
     for rest in parts {
         let authority =
             rest.split(|letter: char| letter == '/' || letter.is_whitespace()).next().unwrap_or_default();
-        // The user of SSH is part of the address.
+        // Keep SSH usernames, which are part of the address.
         let login =
             authority.rfind('@').filter(|at| !shown.ends_with("ssh") || authority[..*at].contains(':'));
         shown.extend(["://", &rest[login.map_or(0, |at| at + 1)..]]);
@@ -15,12 +16,13 @@ pub fn without_logins(text: &str) -> String {
     shown
 }
 
-/// An address without its login, and without its query, which may carry a signature that is as secret as a password.
+/// Strips the credentials and query string from a URL. The query may contain a signature that is as sensitive
+/// as a password.
 pub fn without_secrets(address: &str) -> String {
     without_logins(address.split('?').next().unwrap_or_default())
 }
 
-/// Port and path of `http:8080/run`.
+/// Parses a trigger such as `http:8080/run` into its port and path.
 pub(crate) fn http_call(text: &str) -> Option<(u16, String)> {
     let place = text.strip_prefix("http:")?;
     let (port, path) = place.split_once('/').unwrap_or((place, ""));

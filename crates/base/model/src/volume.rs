@@ -1,4 +1,4 @@
-//! Volumes in the form of the Docker Engine API.
+//! Docker Engine API volume types.
 
 use crate::nullable;
 use serde::{Deserialize, Serialize};
@@ -8,36 +8,36 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeSpec {
-    /// Name; empty means that one is generated.
+    /// Volume name. If empty, a name is generated.
     #[serde(deserialize_with = "nullable")]
     pub name: String,
-    /// `local` or empty.
+    /// Volume driver: `local` or empty.
     #[serde(deserialize_with = "nullable")]
     pub driver: String,
-    /// Options of the driver.
+    /// Driver-specific options.
     #[serde(deserialize_with = "nullable")]
     pub driver_opts: BTreeMap<String, String>,
-    /// Labels.
+    /// User-defined key-value metadata.
     #[serde(deserialize_with = "nullable")]
     pub labels: BTreeMap<String, String>,
 }
 
-/// A volume of this node.
+/// A volume on this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Volume {
     /// Creation time (RFC 3339).
     pub created_at: String,
-    /// Driver.
+    /// Volume driver name.
     pub driver: String,
-    /// Labels.
+    /// User-defined key-value metadata.
     pub labels: Option<BTreeMap<String, String>>,
-    /// Folder on the host.
+    /// Path of the volume's directory on the host.
     pub mountpoint: String,
-    /// Name.
+    /// Volume name.
     pub name: String,
-    /// Options of the driver.
+    /// Driver-specific options.
     pub options: Option<BTreeMap<String, String>>,
-    /// Only `local`.
+    /// Volume scope. Always `local`.
     pub scope: String,
 }

@@ -1,4 +1,4 @@
-//! What managers and nodes tell each other about a volume that moves to another node.
+//! Messages that managers and nodes exchange while moving volumes between nodes.
 
 use crate::id::NodeId;
 use crate::service::ContainerSpec;
@@ -15,7 +15,7 @@ string_enum! {
     New = "new",
     /// The target copies the volumes while the services run.
     Copying = "copying",
-    /// The tasks that use the volumes stop.
+    /// The tasks that use the volumes are stopping.
     Stopping = "stopping",
     /// The target copies the remaining changes, and verifies its copy.
     Syncing = "syncing",
@@ -27,83 +27,83 @@ string_enum! {
     Cleaning = "cleaning",
     /// The volumes and their services are on the target.
     Succeeded = "succeeded",
-    /// The move has failed or was cancelled.
+    /// The move failed or was canceled.
     Failed = "failed",
 }
 
 impl MovePhase {
-    /// Whether the move is under way.
+    /// Returns whether the move is in progress.
     pub fn is_active(self) -> bool {
         (Self::Copying..=Self::Cleaning).contains(&self)
     }
 
-    /// Whether no task may get a node for the volumes.
+    /// Returns whether tasks that use the volumes must not be scheduled in this phase.
     pub fn holds_tasks(self) -> bool {
         (Self::Stopping..=Self::Publishing).contains(&self)
     }
 }
 
-/// One of the volumes of a move.
+/// A volume that is being moved.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct MovedVolume {
-    /// Its name on both nodes.
+    /// Volume name on both nodes.
     pub name: String,
-    /// The id of the source's copy. It is empty if no task has used the volume.
+    /// ID of the source copy. Empty if no task has used the volume.
     #[serde(rename = "SourceID")]
     pub source_id: String,
-    /// The id of the target's copy. It is new, so that neither copy can pass for the other.
+    /// ID of the target copy. It is newly generated so that the two copies cannot be confused.
     #[serde(rename = "TargetID")]
     pub target_id: String,
 }
 
-/// A node's part in a move.
+/// A node's instructions for a volume move.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct MoveAssignment {
-    /// The id of the move.
+    /// Move ID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its phase.
+    /// Current phase.
     pub phase: MovePhase,
     /// Whether this node is the source. Otherwise it is the target.
     pub is_source: bool,
     /// The other node.
     pub peer: NodeId,
-    /// Where the other node accepts streams; empty if that is not known.
+    /// Address on which the peer accepts streams; empty if unknown.
     pub peer_addr: String,
-    /// The volumes.
+    /// Volumes to move.
     pub volumes: Vec<MovedVolume>,
-    /// The images that the target pulls before the services stop. Only the fields for that are set.
+    /// Images for the target to pull before the services stop. Only the pull-related fields are set.
     pub images: Vec<ContainerSpec>,
 }
 
-/// A report of a move's target.
+/// A status report from the target node of a move.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct MoveReport {
-    /// The id of the move.
+    /// Move ID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// What has happened.
+    /// The reported event.
     pub event: MoveEvent,
 }
 
-/// What has happened on the target of a move.
+/// An event on the target node of a move.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MoveEvent {
     /// The current pass over a volume has advanced.
     Progress {
-        /// The bytes that are done.
+        /// Bytes processed so far.
         copied: u64,
-        /// The bytes of all files that the pass reads.
+        /// Total size in bytes of the files that this pass reads.
         total: u64,
     },
     /// The copy is close enough to the original that the services can stop.
     Copied,
-    /// The copy was completed while nothing could write to the original. It is verified and on disk.
+    /// The final pass completed with no writers on the source. The copy is verified and flushed to disk.
     Synced,
-    /// The target has given up, for this reason.
+    /// The move failed on the target with this error.
     Failed(String),
 }

@@ -1,42 +1,42 @@
-//! An entry is one name in a directory that a client sends for a build: a file, a folder, a link.
+//! File metadata for the directories that a client sends to a build.
 
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// One name with what belongs to it.
+/// Path and metadata of one file system entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Where it is, seen from the directory.
+    /// Path relative to the root of the transferred directory.
     pub path: PathBuf,
-    /// What it is.
+    /// File type.
     pub kind: Kind,
-    /// Permissions as Unix has them, with setuid, setgid and sticky: `0o7777` at most.
+    /// Unix permission bits, including setuid, setgid and sticky (at most `0o7777`).
     pub mode: u32,
-    /// The owner; stock clients send 0.
+    /// Owner's user ID. Stock clients send 0.
     pub uid: u32,
-    /// The group; stock clients send 0.
+    /// Owner's group ID. Stock clients send 0.
     pub gid: u32,
-    /// When the content changed last.
+    /// Modification time.
     pub modified: Timestamp,
     /// Extended attributes.
     pub xattrs: BTreeMap<String, Vec<u8>>,
 }
 
-/// What an entry is.
+/// The file type of an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Kind {
-    /// A file with so many bytes, when it was listed.
+    /// A regular file, with its size in bytes at the time of listing.
     File(u64),
-    /// A folder.
+    /// A directory.
     Directory,
-    /// A symbolic link to this path, which may lead anywhere.
+    /// A symlink and its target, which may point outside the directory.
     Symlink(PathBuf),
-    /// Another name of a file that came before, by its path.
+    /// A hard link to the earlier entry with this path.
     HardLink(PathBuf),
-    /// A block device with its numbers.
+    /// A block device, with its major and minor numbers.
     BlockDevice(u32, u32),
-    /// A character device with its numbers.
+    /// A character device, with its major and minor numbers.
     CharacterDevice(u32, u32),
     /// A named pipe.
     Fifo,

@@ -1,11 +1,11 @@
-//! Types that Docker's API uses for containers, services and images: health checks, mounts, sets.
+//! Docker API types shared by containers, services and images: health checks, mounts and sets.
 
 use crate::{is_zero, nullable};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// An empty JSON object. Docker uses it as the value in maps that stand for sets.
+/// An empty JSON object, which Docker uses as the value in maps that represent sets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Empty {}
 
@@ -19,13 +19,13 @@ pub struct HealthConfig {
     /// Interval between checks; default 30 s.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub interval: i64,
-    /// Time limit for one check; default 30 s.
+    /// Timeout for a single check; default 30 s.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub timeout: i64,
-    /// How many consecutive failures make a container unhealthy; default 3.
+    /// Number of consecutive failures after which the container is unhealthy; default 3.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub retries: i64,
-    /// Time after the start in which failures do not count.
+    /// Grace period after startup during which failures are not counted.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub start_period: i64,
     /// Interval between checks in the start period; default 5 s.
@@ -33,24 +33,24 @@ pub struct HealthConfig {
     pub start_interval: i64,
 }
 
-/// A mount in the form of `--mount`.
+/// A mount, as specified with `--mount`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Mount {
-    /// `bind`, `volume`, `tmpfs`, `image`.
+    /// Mount type: `bind`, `volume`, `tmpfs` or `image`.
     pub r#type: String,
-    /// Path on the host, name of a volume or image; empty for tmpfs and anonymous volumes.
+    /// Host path, volume name or image name. Empty for tmpfs mounts and anonymous volumes.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub source: String,
     /// Absolute path inside the container.
     pub target: String,
-    /// Whether it is read-only.
+    /// Whether the mount is read-only.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
-    /// Ignored on Linux.
+    /// Consistency requirement. Ignored on Linux.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub consistency: String,
-    /// Options for binds.
+    /// Options for bind mounts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bind_options: Option<BindOptions>,
     /// Options for volumes.
@@ -64,50 +64,50 @@ pub struct Mount {
     pub image_options: Option<ImageOptions>,
 }
 
-/// Options of the mount of an image.
+/// Options for an image mount.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ImageOptions {
-    /// The part of the image to mount.
+    /// Path within the image to mount.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub subpath: String,
 }
 
-/// Options of a bind mount.
+/// Options for a bind mount.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct BindOptions {
-    /// Propagation: `rprivate` and so on.
+    /// Mount propagation mode, such as `rprivate`.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub propagation: String,
-    /// Whether to leave out the mounts below.
+    /// Whether to exclude submounts.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "std::ops::Not::not")]
     pub non_recursive: bool,
     /// Whether to create the source if it does not exist.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "std::ops::Not::not")]
     pub create_mountpoint: bool,
-    /// Whether the mounts below stay writable.
+    /// Whether submounts of a read-only mount stay writable.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "std::ops::Not::not")]
     pub read_only_non_recursive: bool,
-    /// Whether to fail if the mounts below cannot be made read-only.
+    /// Whether to fail if submounts cannot be made read-only.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "std::ops::Not::not")]
     pub read_only_force_recursive: bool,
 }
 
-/// Options of a volume mount.
+/// Options for a volume mount.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeOptions {
-    /// Whether an empty volume stays empty, instead of getting the image's files.
+    /// Whether to skip populating an empty volume with the image's files.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "std::ops::Not::not")]
     pub no_copy: bool,
-    /// Labels for a volume that is created for this mount.
+    /// Labels to set if the volume has to be created.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// The folder in the volume to mount.
+    /// Subdirectory of the volume to mount.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub subpath: String,
-    /// Driver for a volume that is created for this mount.
+    /// Driver to use if the volume has to be created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub driver_config: Option<DriverConfig>,
 }
@@ -119,27 +119,32 @@ pub struct DriverConfig {
     /// Driver name.
     #[serde(deserialize_with = "nullable")]
     pub name: String,
-    /// Options.
+    /// Driver-specific options.
     #[serde(deserialize_with = "nullable")]
     pub options: BTreeMap<String, String>,
 }
 
-/// Options of a tmpfs mount.
+/// Options for a tmpfs mount.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TmpfsOptions {
     /// Size in bytes; 0 means no limit.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub size_bytes: i64,
-    /// Permission bits; 0 means those of the folder that it covers.
+    /// Permission bits; 0 inherits the mode of the mount point.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub mode: u32,
-    /// Mount options. Each is a word, or a key with its value: `exec`, `noexec`.
+    /// Mount options. Each is either a flag, such as `exec` or `noexec`, or a key-value pair.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub options: Vec<Vec<String>>,
 }
 
-/// Reads one text or a list, because Docker accepts both `"cmd"` and `["cmd"]` for commands and capabilities.
+/// Deserializes a string or a list of strings. Docker accepts both `"cmd"` and `["cmd"]` for commands and
+/// capabilities.
+///
+/// # Errors
+///
+/// Fails if the input is not a string, a list of strings or `null`.
 pub fn one_or_many<'de, D, T>(source: D) -> Result<T, D::Error>
 where
     D: serde::Deserializer<'de>,
@@ -151,7 +156,7 @@ where
         type Value = T;
 
         fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-            f.write_str("a text or a list of texts")
+            f.write_str("a string or a list of strings")
         }
 
         fn visit_unit<E>(self) -> Result<T, E> {

@@ -1,43 +1,46 @@
-//! Requests for devices that their vendors describe in files (Container Device Interface).
+//! Requests for Container Device Interface (CDI) devices.
 
 use crate::{null_if_empty, nullable};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A request for devices, in the form of Docker's API: by their names, or by what they can do.
+/// A Docker API request for devices, selected by name or by capability.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceRequest {
-    /// `cdi` if the names are whole (`nvidia.com/gpu=0`), otherwise a vendor such as `nvidia`, or nothing.
+    /// Device driver: `cdi` for fully qualified names (`nvidia.com/gpu=0`), otherwise a vendor such as
+    /// `nvidia`, or empty for any vendor.
     #[serde(deserialize_with = "nullable")]
     pub driver: String,
-    /// How many devices; -1 means all.
+    /// Number of devices; -1 means all.
     #[serde(deserialize_with = "nullable")]
     pub count: i64,
-    /// Names of devices.
+    /// Names of the requested devices.
     #[serde(rename = "DeviceIDs", deserialize_with = "nullable", serialize_with = "null_if_empty")]
     #[schemars(with = "Option<Vec<String>>")]
     pub device_ids: Vec<String>,
-    /// What they can do. One of the lists must be met, and the classes of devices are such abilities: `gpu`.
+    /// Alternative sets of required capabilities, one of which must match. A CDI device class, such as `gpu`,
+    /// counts as a capability.
     #[serde(deserialize_with = "nullable", serialize_with = "null_if_empty")]
     #[schemars(with = "Option<Vec<Vec<String>>>")]
     pub capabilities: Vec<Vec<String>>,
-    /// Options of the driver.
+    /// Driver-specific options.
     #[serde(deserialize_with = "nullable", serialize_with = "null_if_empty")]
     #[schemars(with = "Option<BTreeMap<String, String>>")]
     pub options: BTreeMap<String, String>,
 }
 
-/// Why the devices of a host do not satisfy a [`DeviceRequest`].
+/// The error returned when the host's devices cannot satisfy a [`DeviceRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnmetDeviceRequest {
-    /// No CDI file describes the devices with these names.
-    #[error("no file describes the device {}", .0.join(", "))]
+    /// No CDI spec defines the named devices.
+    #[error("no CDI spec defines the device {}", .0.join(", "))]
     UnknownDevices(Vec<String>),
-    /// No kind of device has the requested vendor and capabilities.
+    /// No device kind matches the requested vendor and capabilities.
     #[error(
-        "could not select device driver {driver:?} with capabilities: {capabilities:?}: no file describes such a device"
+        "could not select device driver {driver:?} with capabilities: {capabilities:?}: no CDI spec \
+         defines a matching device"
     )]
     NoDriver {
         /// The requested driver.
@@ -45,33 +48,39 @@ pub enum UnmetDeviceRequest {
         /// The requested capabilities.
         capabilities: Vec<Vec<String>>,
     },
-    /// The host has too few devices of the kind.
-    #[error("{requested} devices of {kind} are requested, and there are {available}")]
+    /// The host has fewer devices of this kind than requested.
+    #[error("not enough {kind} devices: {requested} requested, {available} available")]
     TooFew {
-        /// The kind, such as `nvidia.com/gpu`.
+        /// CDI device kind, such as `nvidia.com/gpu`.
         kind: String,
-        /// The requested number.
+        /// Number of devices requested.
         requested: usize,
-        /// The number that the host has.
+        /// Number of devices on the host.
         available: usize,
     },
 }
 
-/// The driver of requests with whole names.
+/// Driver name for requests that use fully qualified device names.
 const CDI: &str = "cdi";
 
 impl DeviceRequest {
-    /// A request for a device by its whole name.
+    /// Creates a request for the device with the given fully qualified name.
     pub fn named(name: &str) -> Self {
         Self { driver: CDI.to_owned(), device_ids: vec![name.to_owned()], ..Self::default() }
     }
 
-    /// Whether a text is the whole name of a device, not a path.
+    /// Returns whether `text` is a fully qualified CDI device name rather than a path.
     pub fn is_name(text: &str) -> bool {
         text.split_once('=').is_some_and(|(kind, _)| !kind.starts_with('/') && kind.contains('/'))
     }
 
-    /// Chooses from the devices of a host, whose whole names are given in order.
+    /// Selects the requested devices from `there`, the ordered list of the host's fully qualified device
+    /// names.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a named device is unknown, no device kind matches the driver and capabilities, or the host
+    /// has too few devices.
     pub fn choose(&self, there: &[String]) -> Result<Vec<String>, UnmetDeviceRequest> {
         if self.driver == CDI {
             let missing = self.device_ids.iter().filter(|name| !there.contains(name));
@@ -82,7 +91,7 @@ impl DeviceRequest {
             };
         }
         let kinds = there.iter().filter_map(|name| name.split_once('=')).filter(|(kind, _)| self.wants(kind));
-        // As with Docker, NVIDIA's go first. The other GPU of such a host is mostly the one in its processor.
+        // Prefer NVIDIA, as Docker does. Any other GPU on such a host is usually an integrated one.
         let kind = kinds.min_by_key(|(kind, _)| !kind.starts_with("nvidia.com/"));
         let Some((kind, _)) = kind else {
             return Err(UnmetDeviceRequest::NoDriver {
@@ -109,7 +118,7 @@ impl DeviceRequest {
         }
     }
 
-    /// Whether a kind of device, `vendor.com/class`, meets the request.
+    /// Returns whether a device kind (`vendor.com/class`) matches the request.
     fn wants(&self, kind: &str) -> bool {
         let Some((vendor, class)) = kind.split_once('/') else { return false };
         let vendor_is_right = self.driver.is_empty() || vendor.split('.').next() == Some(&self.driver);
@@ -117,7 +126,8 @@ impl DeviceRequest {
     }
 }
 
-/// The devices of a kind, each once. Files may name a device by its number and by its serial number, too.
+/// Lists the devices of a kind without duplicates. A CDI spec may name the same device by both index and
+/// serial number.
 fn each(kind: &str, there: &[String]) -> Vec<String> {
     let ids = there.iter().filter_map(|name| name.strip_prefix(kind)?.strip_prefix('='));
     let ids: Vec<&str> = ids.filter(|id| *id != "all").collect();
@@ -165,7 +175,7 @@ mod tests {
         assert_eq!(chosen(DeviceRequest::named("a.org/nic=0")).unwrap(), "a.org/nic=0");
         assert_eq!(
             chosen(gpus(5, &[])).unwrap_err().to_string(),
-            "5 devices of n.com/gpu are requested, and there are 4"
+            "not enough n.com/gpu devices: 5 requested, 4 available"
         );
         assert!(
             chosen(DeviceRequest::named("a.org/nic=1"))

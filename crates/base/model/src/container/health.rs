@@ -1,23 +1,23 @@
-//! Health checks of a container.
+//! Container health checks.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A health check. For `None`, the image's value applies, or else the engine's default.
+/// A health check. Fields that are `None` fall back to the image's value, then to the engine's default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealthCheck {
-    /// What is run.
+    /// Command to run.
     pub test: Option<HealthTest>,
     /// Interval between two checks.
     pub interval: Option<Duration>,
-    /// Time limit for one check.
+    /// Timeout for a single check.
     pub timeout: Option<Duration>,
-    /// Time after the start in which failures do not count.
+    /// Grace period after startup during which failures are not counted.
     pub start_period: Option<Duration>,
     /// Interval between two checks in the start period.
     pub start_interval: Option<Duration>,
-    /// How many consecutive failures make a container unhealthy.
+    /// Number of consecutive failures after which the container is unhealthy.
     pub retries: Option<u32>,
 }
 
@@ -27,8 +27,8 @@ pub struct HealthCheck {
 pub enum HealthTest {
     /// No check, even if the image has one.
     Off,
-    /// A command.
+    /// A command that is executed directly.
     Exec(Vec<String>),
-    /// A line for the container's shell.
+    /// A command line that is run by the container's shell.
     Shell(String),
 }

@@ -1,34 +1,34 @@
-//! What keeps a container apart besides its other namespaces: shifted ids, and labels of SELinux.
+//! User namespace and SELinux settings for containers.
 
 use serde::{Deserialize, Serialize};
 
-/// Which user namespace a container has.
+/// A container's user namespace mode.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UserNamespace {
-    /// The engine decides.
+    /// The engine's default mode.
     #[default]
     Usual,
-    /// That of the engine.
+    /// The engine's own user namespace.
     Host,
-    /// One whose ids no other running container has.
+    /// A namespace with an ID range that no other running container uses.
     Private,
 }
 
-/// The wishes for a container's label under SELinux. An empty part is left to the engine.
+/// The SELinux label requested for a container. The engine fills in empty fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LabelOptions {
-    /// Whether it gets no label.
+    /// Whether labeling is disabled.
     pub disable: bool,
-    /// User.
+    /// SELinux user.
     pub user: String,
-    /// Role of its processes.
+    /// SELinux role of the container's processes.
     pub role: String,
-    /// Type of its processes.
+    /// SELinux type of the container's processes.
     pub process_type: String,
-    /// Type of its files.
+    /// SELinux type of the container's files.
     pub file_type: String,
-    /// Level, with categories: `s0:c1,c2`.
+    /// Sensitivity level and categories, such as `s0:c1,c2`.
     pub level: String,
 }

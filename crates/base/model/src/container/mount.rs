@@ -1,4 +1,4 @@
-//! A mount of a container: its source, its destination, and its options.
+//! Container mounts and their options.
 
 use crate::digest::ImageId;
 use serde::{Deserialize, Serialize};
@@ -6,20 +6,20 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Component, Path, PathBuf};
 
-/// One mount of a container.
+/// A mount in a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerMount {
-    /// Absolute, normalised path inside the container.
+    /// Absolute, normalized path inside the container.
     pub destination: String,
-    /// The source of its content.
+    /// Mount type and source.
     pub source: MountSource,
-    /// Whether it is writable.
+    /// Whether the mount is writable.
     pub rw: bool,
-    /// Options in the user's form, for inspections.
+    /// Mount options as the user wrote them, kept for `inspect`.
     pub mode: String,
-    /// How later mounts propagate.
+    /// Mount propagation mode.
     pub propagation: Propagation,
-    /// Whether it comes from `--tmpfs`. Inspect does not list those among the mounts.
+    /// Whether the mount comes from `--tmpfs`, in which case `inspect` omits it from the list of mounts.
     #[serde(default)]
     pub hidden: bool,
 }
@@ -28,43 +28,43 @@ pub struct ContainerMount {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MountSource {
-    /// A path of the host.
+    /// A bind mount of a host path.
     Bind {
-        /// The path.
+        /// Path on the host.
         path: String,
-        /// Whether to create a folder if the path does not exist.
+        /// Whether to create a directory if the path does not exist.
         create: bool,
-        /// Whether to bind only the mount itself, without those below it.
+        /// Whether to exclude submounts.
         non_recursive: bool,
-        /// How far down it is read-only, if it is.
+        /// Treatment of submounts when the mount is read-only.
         #[serde(default)]
         read_only: ReadOnlyDepth,
     },
     /// A volume.
     Volume {
-        /// Its name; empty until the volume of an anonymous mount is created.
+        /// Volume name. Empty for an anonymous volume that has not been created yet.
         name: String,
-        /// Its driver; empty means `local`.
+        /// Volume driver; empty means `local`.
         driver: String,
-        /// Options for creating it.
+        /// Driver options to use if the volume has to be created.
         options: BTreeMap<String, String>,
-        /// Labels for creating it.
+        /// Labels to set if the volume has to be created.
         labels: BTreeMap<String, String>,
-        /// Whether an empty volume stays empty, instead of getting the image's files.
+        /// Whether to skip populating an empty volume with the image's files.
         no_copy: bool,
-        /// The folder in the volume to mount.
+        /// Subdirectory of the volume to mount.
         subpath: String,
-        /// Whether it was created for this container.
+        /// Whether this is an anonymous volume created for this container.
         anonymous: bool,
     },
-    /// The files of an image.
+    /// An image's file system.
     Image {
-        /// Name of the image in the request.
+        /// Image name as given in the request.
         name: String,
-        /// Its id; `None` until the container is created.
+        /// Image ID; `None` until the container is created.
         #[serde(with = "crate::empty_as_none")]
         id: Option<ImageId>,
-        /// The part of the image to mount.
+        /// Path within the image to mount.
         subpath: String,
     },
     /// A tmpfs.
@@ -75,7 +75,7 @@ pub enum MountSource {
 }
 
 impl ContainerMount {
-    /// An anonymous volume for this container.
+    /// Creates a writable mount of an anonymous volume at `destination`.
     pub fn anonymous_volume(destination: String, driver: String) -> Self {
         let source = MountSource::Volume {
             name: String::new(),
@@ -97,39 +97,39 @@ impl ContainerMount {
     }
 }
 
-/// Which mounts `ro` applies to in a bind mount.
+/// The scope of the `ro` option on a bind mount.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReadOnlyDepth {
-    /// The mount and every mount below it.
+    /// The mount and all its submounts.
     #[default]
     All,
-    /// Only the mount itself. Those below it stay as on the host.
+    /// Only the top-level mount. Submounts keep the mode they have on the host.
     Top,
-    /// As [`ReadOnlyDepth::All`]. In addition, later mounts of the host do not propagate to it.
+    /// Like [`ReadOnlyDepth::All`], but new host mounts also do not propagate into the container.
     Sealed,
 }
 
-/// How later mounts propagate between host and container (mount_namespaces(7)). The `r` variants include the
-/// mounts below.
+/// Mount propagation between host and container (mount_namespaces(7)). The `r` variants also apply to
+/// submounts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Propagation {
-    /// The engine decides; usually `rprivate`.
+    /// Unspecified. The engine usually chooses `rprivate`.
     #[default]
     #[serde(rename = "")]
     Unsaid,
-    /// In neither direction.
+    /// No propagation.
     Private,
-    /// In neither direction.
+    /// No propagation, recursively.
     Rprivate,
-    /// From the host to the container.
+    /// Propagation from the host to the container.
     Slave,
-    /// From the host to the container.
+    /// Recursive propagation from the host to the container.
     Rslave,
-    /// In both directions.
+    /// Propagation in both directions.
     Shared,
-    /// In both directions.
+    /// Recursive propagation in both directions.
     Rshared,
 }
 
@@ -137,12 +137,12 @@ impl Propagation {
     const ALL: [Self; 7] =
         [Self::Unsaid, Self::Private, Self::Rprivate, Self::Slave, Self::Rslave, Self::Shared, Self::Rshared];
 
-    /// Parses a word of mount(8). The empty text means that nothing is specified.
+    /// Parses a mount(8) propagation option. An empty string means unspecified.
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.as_str() == text)
     }
 
-    /// The word of mount(8).
+    /// Returns the mount(8) option name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Unsaid => "",
@@ -155,7 +155,7 @@ impl Propagation {
         }
     }
 
-    /// Whether nothing propagates.
+    /// Returns whether propagation is disabled.
     pub fn is_private(self) -> bool {
         matches!(self, Self::Unsaid | Self::Private | Self::Rprivate)
     }
@@ -167,7 +167,7 @@ impl fmt::Display for Propagation {
     }
 }
 
-/// Why a text is not a valid volume name. The message starts like Docker's, with the failed action.
+/// The error returned for an invalid volume name. As in Docker, the message starts with the failed operation.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum InvalidVolumeName {
     /// The name has only one character.
@@ -175,12 +175,18 @@ pub enum InvalidVolumeName {
     Short(String),
     /// The name contains an invalid character.
     #[error(
-        "create {0}: \"{0}\" includes invalid characters for a local volume name, only \"[a-zA-Z0-9][a-zA-Z0-9_.-]\" are allowed. If you intended to pass a host directory, use absolute path"
+        "create {0}: \"{0}\" includes invalid characters for a local volume name, only \
+         \"[a-zA-Z0-9][a-zA-Z0-9_.-]\" are allowed. If you intended to pass a host directory, use absolute \
+         path"
     )]
     Letters(String),
 }
 
-/// Checks a volume's name.
+/// Validates a volume name.
+///
+/// # Errors
+///
+/// Fails unless the name is 2 to 255 bytes long and matches `[a-zA-Z0-9][a-zA-Z0-9_.-]+`.
 pub fn check_volume_name(name: &str) -> Result<(), InvalidVolumeName> {
     match super::check_name(name) {
         Ok(bare) if bare == name => Ok(()),
@@ -189,7 +195,7 @@ pub fn check_volume_name(name: &str) -> Result<(), InvalidVolumeName> {
     }
 }
 
-/// Normalises an absolute path, without `.` and `..`.
+/// Normalizes an absolute path by lexically resolving `.` and `..`.
 pub fn clean_path(path: &str) -> PathBuf {
     let mut clean = PathBuf::from("/");
     for part in Path::new(path).components() {

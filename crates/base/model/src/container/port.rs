@@ -1,4 +1,4 @@
-//! Ports of a container, and the host addresses on which they are published.
+//! Container ports and their host bindings.
 
 use crate::overlay::Transport;
 use schemars::JsonSchema;
@@ -7,19 +7,19 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// The text is not a valid port.
+/// The error returned for an invalid port specification.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("invalid port specification: {0:?}")]
 pub struct InvalidPort(String);
 
-/// A port of a container, in the form `80/tcp`.
+/// A container port, such as `80/tcp`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String")]
 pub struct Port {
-    /// Number, 1 to 65535.
+    /// Port number, 1 to 65535.
     pub number: u16,
-    /// Protocol.
+    /// Transport protocol.
     pub protocol: Transport,
 }
 
@@ -58,21 +58,21 @@ impl From<Port> for String {
     }
 }
 
-/// The requested place of a published port on the host.
+/// The host binding requested for a published port.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPort {
-    /// Address of the host; `None`: all addresses.
+    /// Host address, or `None` for all addresses.
     pub address: Option<IpAddr>,
-    /// Range of ports from which the first free one is taken; `(0, 0)` means any free port.
+    /// Port range from which the first free port is allocated; `(0, 0)` means any free port.
     pub ports: (u16, u16),
 }
 
-/// The actual place of a published port on the host.
+/// The host address to which a published port is bound.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BoundAddress {
-    /// Address of the host; `0.0.0.0` or `::` means all.
+    /// Host address; `0.0.0.0` or `::` means all addresses.
     pub address: IpAddr,
-    /// Port of the host.
+    /// Host port.
     pub port: u16,
 }
 

@@ -24,19 +24,19 @@ pub struct Resources {
     /// Relative weight for block I/O, 10 to 1000.
     #[serde(deserialize_with = "nullable")]
     pub blkio_weight: u16,
-    /// Weight of each device.
+    /// Per-device block I/O weights.
     #[serde(deserialize_with = "nullable")]
     pub blkio_weight_device: Vec<WeightDevice>,
-    /// Bytes read each second.
+    /// Per-device read limits in bytes per second.
     #[serde(deserialize_with = "nullable")]
     pub blkio_device_read_bps: Vec<ThrottleDevice>,
-    /// Bytes written each second.
+    /// Per-device write limits in bytes per second.
     #[serde(deserialize_with = "nullable")]
     pub blkio_device_write_bps: Vec<ThrottleDevice>,
-    /// Reads each second.
+    /// Per-device read limits in operations per second.
     #[serde(rename = "BlkioDeviceReadIOps", deserialize_with = "nullable")]
     pub blkio_device_read_iops: Vec<ThrottleDevice>,
-    /// Writes each second.
+    /// Per-device write limits in operations per second.
     #[serde(rename = "BlkioDeviceWriteIOps", deserialize_with = "nullable")]
     pub blkio_device_write_iops: Vec<ThrottleDevice>,
     /// Length of a CPU period in microseconds.
@@ -57,10 +57,10 @@ pub struct Resources {
     /// Allowed memory nodes: `0,1`.
     #[serde(deserialize_with = "nullable")]
     pub cpuset_mems: String,
-    /// Devices.
+    /// Host devices to add to the container.
     #[serde(deserialize_with = "nullable")]
     pub devices: Vec<DeviceMapping>,
-    /// Device rules: `c 1:3 rwm`.
+    /// Device cgroup rules, such as `c 1:3 rwm`.
     #[serde(deserialize_with = "nullable", serialize_with = "null_if_empty")]
     #[schemars(with = "Option<Vec<String>>")]
     pub device_cgroup_rules: Vec<String>,
@@ -71,7 +71,7 @@ pub struct Resources {
     /// Soft memory limit in bytes.
     #[serde(deserialize_with = "nullable")]
     pub memory_reservation: i64,
-    /// Limit for memory and swap together in bytes. -1 means unlimited swap, and 0 twice the memory limit.
+    /// Combined memory and swap limit in bytes. -1 means unlimited swap; 0 means twice the memory limit.
     #[serde(deserialize_with = "nullable")]
     pub memory_swap: i64,
     /// Swappiness, 0 to 100. `None` or -1 means the kernel's default.
@@ -80,22 +80,22 @@ pub struct Resources {
     /// Whether to pause processes instead of killing them when memory runs out.
     #[serde(deserialize_with = "nullable")]
     pub oom_kill_disable: Option<bool>,
-    /// Limit for the number of processes. 0 or -1 means no limit, and `None` no change.
+    /// Maximum number of processes. 0 or -1 means unlimited; `None` leaves the limit unchanged.
     pub pids_limit: Option<i64>,
-    /// Ulimits of processes.
+    /// Per-process resource limits.
     #[serde(deserialize_with = "nullable")]
     pub ulimits: Vec<Ulimit>,
 }
 
-/// A device of the host for the container.
+/// A host device that is mapped into the container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceMapping {
     /// Path on the host.
     pub path_on_host: String,
-    /// Path inside.
+    /// Path inside the container.
     pub path_in_container: String,
-    /// Access rights: some of `rwm`.
+    /// Device permissions: any combination of `r`, `w` and `m`.
     #[serde(deserialize_with = "nullable")]
     pub cgroup_permissions: String,
 }
@@ -106,7 +106,7 @@ pub struct DeviceMapping {
 pub struct ThrottleDevice {
     /// Device node on the host.
     pub path: String,
-    /// Bytes or operations each second.
+    /// Bytes or operations per second.
     pub rate: u64,
 }
 
@@ -120,14 +120,14 @@ pub struct WeightDevice {
     pub weight: u16,
 }
 
-/// A ulimit of processes.
+/// A per-process resource limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Ulimit {
-    /// Name in lower case without `RLIMIT_`: `nofile`.
+    /// Lowercase name without the `RLIMIT_` prefix, such as `nofile`.
     pub name: String,
-    /// Soft limit; -1 means none.
+    /// Soft limit; -1 means unlimited.
     pub soft: i64,
-    /// Hard limit; -1 means none.
+    /// Hard limit; -1 means unlimited.
     pub hard: i64,
 }

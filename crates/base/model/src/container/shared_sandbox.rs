@@ -1,17 +1,19 @@
-//! A berth: a network namespace and listening sockets that containers have one after the other, or side by side.
+//! Shared sandboxes: a network namespace and listening sockets used by successive or concurrent containers.
 
 use super::Port;
 use crate::id::SandboxId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A container's berth. The first container that starts makes it, from its own settings for networks and ports. It lasts
-/// while one of its containers runs, or waits for its first start.
+/// A sandbox shared between containers.
+///
+/// The first container to start creates the sandbox from its own network and port settings. The sandbox
+/// exists as long as one of its containers is running or waiting for its first start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedSandbox {
-    /// Containers with the same id share it. It consists of letters, digits, `-` and `_`.
+    /// Sandbox ID, consisting of letters, digits, `-` and `_`. Containers with the same ID share the sandbox.
     pub id: SandboxId,
-    /// The sockets that this container gets, from descriptor 3 on (sd_listen_fds(3)).
+    /// Sockets passed to the container, starting at file descriptor 3 (sd_listen_fds(3)).
     pub sockets: Vec<ListeningSocket>,
 }
 
@@ -19,8 +21,8 @@ pub struct SharedSandbox {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ListeningSocket {
-    /// Its name in `LISTEN_FDNAMES`.
+    /// Socket name in `LISTEN_FDNAMES`.
     pub name: String,
-    /// Its port, of TCP or UDP.
+    /// TCP or UDP port to listen on.
     pub port: Port,
 }

@@ -1,4 +1,4 @@
-//! The specification of a container.
+//! The container spec and its component types.
 
 use super::{
     ContainerMount, HealthCheck, HostPort, LabelOptions, Mount, Port, Resources, SharedSandbox, UserNamespace,
@@ -11,19 +11,19 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The specification of a container. Settings for networks other than the first are passed separately.
+/// A container spec. Settings for networks other than the primary one are passed separately.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Spec {
-    /// The image's name in the request.
+    /// Image name as given in the request.
     pub image: String,
-    /// The process settings that an image can also have.
+    /// Process settings, which override the image's defaults.
     pub program: ProcessConfig,
-    /// Host name inside; empty means the short id.
+    /// Container hostname; empty means the short container ID.
     pub hostname: String,
     /// NIS domain name.
     pub domainname: String,
-    /// Whether the process gets a pseudo-terminal.
+    /// Whether to allocate a pseudo-terminal.
     pub tty: bool,
     /// Whether stdin stays open without an attached client.
     pub open_stdin: bool,
@@ -31,48 +31,48 @@ pub struct Spec {
     pub stdin_once: bool,
     /// Initial size of the terminal: rows and columns.
     pub console_size: Option<(u16, u16)>,
-    /// When it is started again.
+    /// Policy for restarting the container after it exits.
     pub restart: RestartPolicy,
-    /// Whether to remove it when it ends.
+    /// Whether to remove the container when it exits.
     pub auto_remove: bool,
-    /// Its first network.
+    /// Primary network.
     pub network: NetworkMode,
-    /// MAC address in that network; empty means any.
+    /// MAC address on the primary network; empty means automatic.
     pub mac_address: String,
-    /// Published ports, with their places on the host. A port without a place gets any free host port on all
-    /// addresses.
+    /// Published ports and their host bindings. A port without bindings is published on a free host port on
+    /// all addresses.
     pub published: BTreeMap<Port, Vec<HostPort>>,
-    /// Whether to publish all exposed ports, too.
+    /// Whether to also publish all exposed ports.
     pub publish_all: bool,
     /// DNS settings.
     pub dns: Dns,
-    /// Lines for /etc/hosts: names and addresses.
+    /// Extra `/etc/hosts` entries, as hostname and address.
     pub hosts: Vec<(String, HostAddress)>,
     /// Legacy links.
     pub links: Vec<Link>,
     /// Requested mounts.
     pub mounts: Vec<ContainerMount>,
-    /// Containers whose mounts it also gets.
+    /// Containers whose mounts this container inherits.
     pub volumes_from: Vec<VolumesFrom>,
-    /// Driver of volumes that do not name one.
+    /// Default driver for the container's volumes.
     pub volume_driver: String,
-    /// Size of /dev/shm in bytes; `None`: the engine's default.
+    /// Size of `/dev/shm` in bytes, or `None` for the engine's default.
     pub shm_size: Option<u64>,
-    /// IPC mode; `None`: the engine's default.
+    /// IPC namespace mode, or `None` for the engine's default.
     pub ipc: Option<IpcMode>,
-    /// Pid mode.
+    /// PID namespace mode.
     pub pid: PidMode,
-    /// Whether it uses the host's uts namespace, and may change the host's name.
+    /// Whether the container shares the host's UTS namespace, which lets it change the host's hostname.
     pub host_uts: bool,
-    /// Which control groups it sees; `None`: it depends on the host's cgroup version.
+    /// Cgroup namespace mode. If `None`, the mode depends on the host's cgroup version.
     pub cgroup_namespace: Option<CgroupNamespace>,
-    /// Its rights.
+    /// Privileges and confinement.
     pub security: Security,
-    /// Additional groups of its user, by name or number.
+    /// Supplementary groups, by name or GID.
     pub groups: Vec<String>,
-    /// Kernel parameters of its namespaces.
+    /// Namespaced kernel parameters.
     pub sysctls: BTreeMap<String, String>,
-    /// -1000 to 1000. When memory runs out, the kernel kills processes with a higher value first.
+    /// OOM score adjustment, -1000 to 1000. The OOM killer prefers processes with higher values.
     pub oom_score_adj: i32,
     /// Limits and devices.
     pub resources: Resources,
@@ -80,121 +80,121 @@ pub struct Spec {
     pub log: Log,
     /// Name of the OCI runtime; empty means the engine's default.
     pub runtime: String,
-    /// Whether an init process reaps zombies; `None`: the engine's default.
+    /// Whether to run an init process that reaps zombies, or `None` for the engine's default.
     pub init: Option<bool>,
     /// Annotations for the runtime.
     pub annotations: BTreeMap<String, String>,
-    /// Whether it is killed when the node's lease runs out, also while no daemon runs.
+    /// Whether the container is killed when the node's lease expires, even if the daemon is not running.
     #[serde(skip_serializing_if = "crate::is_zero")]
     pub leased: bool,
-    /// The network namespace and the listening sockets that it shares with the containers before and after it.
+    /// Network namespace and listening sockets shared with the container's predecessors and successors.
     #[serde(rename = "berth", skip_serializing_if = "Option::is_none")]
     pub shared_sandbox: Option<SharedSandbox>,
-    /// Its user namespace.
+    /// User namespace mode.
     #[serde(skip_serializing_if = "crate::is_zero")]
     pub users: UserNamespace,
-    /// The quality class of its service.
+    /// QoS class of the container's service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub class: Option<Box<crate::qos_class::QosClass>>,
-    /// The most bytes that it may write above its image.
+    /// Maximum size of the writable layer in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_limit: Option<u64>,
-    /// Whole names of devices that it has for itself while it runs: `nvidia.com/gpu=0`.
+    /// Fully qualified names of devices reserved exclusively for the running container, such as
+    /// `nvidia.com/gpu=0`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reserved_devices: Vec<String>,
-    /// The client's original texts.
+    /// Options as the client originally sent them.
     pub written: RawDockerConfig,
 }
 
-/// The settings of a container's process. An image has the same settings for its containers. Empty and `None`
-/// values are taken from the image.
+/// A container's process settings. Empty and `None` values are inherited from the image.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProcessConfig {
-    /// `user[:group]`, by name or number. The names are resolved in the container's own files.
+    /// User as `user[:group]`, by name or ID. Names are resolved in the container's file system.
     pub user: String,
-    /// Environment: `KEY=value`. `KEY` alone removes the image's variable.
+    /// Environment variables as `KEY=value`. A bare `KEY` unsets a variable defined by the image.
     pub env: Vec<String>,
     /// Executable and first arguments.
     pub entrypoint: Option<Vec<String>>,
-    /// Further arguments. Without an entrypoint, the first one is the executable.
+    /// Arguments appended to the entrypoint. Without an entrypoint, the first one is the executable.
     pub cmd: Option<Vec<String>>,
     /// Working directory.
     pub working_dir: String,
     /// Shell for commands in the shell form.
     pub shell: Option<Vec<String>>,
-    /// Ports on which it listens.
+    /// Ports on which the container listens.
     pub exposed_ports: BTreeSet<Port>,
-    /// Paths that get their own volume.
+    /// Paths at which anonymous volumes are mounted.
     pub volumes: BTreeSet<String>,
-    /// Labels.
+    /// User-defined key-value metadata.
     pub labels: BTreeMap<String, String>,
-    /// Signal that asks the process to end, by name or number; `None`: SIGTERM.
+    /// Stop signal, by name or number; `None` means SIGTERM.
     pub stop_signal: Option<String>,
-    /// Time between that signal and SIGKILL; `None`: the engine's default.
+    /// Grace period between the stop signal and SIGKILL, or `None` for the engine's default.
     pub stop_timeout: Option<StopTimeout>,
     /// Health check.
     pub health: Option<HealthCheck>,
-    /// Instructions for images that are built on an image of this container.
+    /// `ONBUILD` triggers for an image committed from this container.
     pub on_build: Option<Vec<String>>,
 }
 
 impl ProcessConfig {
-    /// The command line: entrypoint, then arguments.
+    /// Returns the entrypoint followed by the command arguments.
     pub fn command_line(&self) -> Vec<String> {
         self.entrypoint.iter().chain(&self.cmd).flatten().cloned().collect()
     }
 }
 
-/// How long a process may take to end after the stop signal.
+/// The time allowed for a process to exit after the stop signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StopTimeout {
-    /// Without a limit.
+    /// Wait indefinitely.
     Never,
-    /// After this time it gets SIGKILL.
+    /// Send SIGKILL after this duration.
     After(Duration),
 }
 
 impl StopTimeout {
-    /// Docker's number: seconds, and a negative one for no limit.
+    /// Converts a Docker API timeout in seconds. A negative value means no timeout.
     pub fn from_seconds(seconds: i64) -> StopTimeout {
         u64::try_from(seconds)
             .map_or(StopTimeout::Never, |seconds| StopTimeout::After(Duration::from_secs(seconds)))
     }
 }
 
-/// When to start an ended container again.
+/// The policy for restarting a container after it exits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RestartPolicy {
-    /// Never.
+    /// Never restart.
     #[default]
     No,
-    /// Always, even when the engine starts.
+    /// Always restart, including at engine startup.
     Always,
-    /// Like `Always`, unless the user has stopped it.
+    /// Like `Always`, unless the user stopped the container.
     UnlessStopped,
-    /// Only after a failure.
+    /// Restart only after a failure.
     OnFailure {
-        /// Highest number of restarts; 0 means no limit.
+        /// Maximum number of restarts; 0 means unlimited.
         retries: u32,
     },
 }
 
-/// The first network of a container.
+/// A container's primary network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NetworkMode {
     /// The host's network.
     Host,
-    /// No network, only the loopback link.
+    /// No networking except the loopback interface.
     None,
-    /// The network of another container, by id or name.
+    /// The network namespace of another container, given by ID or name.
     Container(String),
-    /// A standalone sandbox, by id. It can hold several containers, and outlives them.
+    /// A standalone sandbox, which can hold several containers and outlives them.
     Sandbox(SandboxId),
-    /// A network with this name or id.
+    /// The network with this name or ID.
     Named(String),
 }
 
@@ -202,7 +202,7 @@ impl NetworkMode {
     /// Name of the default network.
     pub const BRIDGE: &'static str = "bridge";
 
-    /// Whether it is the default network.
+    /// Returns whether this is the default bridge network.
     pub fn is_bridge(&self) -> bool {
         matches!(self, Self::Named(name) if name == Self::BRIDGE)
     }
@@ -230,11 +230,11 @@ impl fmt::Display for NetworkMode {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Dns {
-    /// Servers.
+    /// Nameserver addresses.
     pub servers: Vec<IpAddr>,
     /// Search domains.
     pub search: Vec<String>,
-    /// Options of resolv.conf(5).
+    /// Resolver options (resolv.conf(5)).
     pub options: Vec<String>,
 }
 
@@ -244,11 +244,11 @@ pub struct Dns {
 pub enum HostAddress {
     /// The address at which the container reaches the host.
     Gateway,
-    /// This one.
+    /// An explicit IP address.
     Address(IpAddr),
 }
 
-/// The text is not a valid address for /etc/hosts.
+/// The error returned for an invalid `--add-host` address.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("invalid IP address in add-host: {0:?}")]
 pub struct InvalidHostAddress(String);
@@ -274,16 +274,16 @@ impl fmt::Display for HostAddress {
     }
 }
 
-/// A legacy link: another container, and the name for it.
+/// A legacy link to another container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
-    /// Id or name of the other container.
+    /// ID or name of the linked container.
     pub container: String,
-    /// Its name in this container.
+    /// Name under which this container reaches the linked container.
     pub alias: String,
 }
 
-/// The text is not a valid link.
+/// The error returned for a malformed container link.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("bad format for links: {0}")]
 pub struct InvalidLink(String);
@@ -294,7 +294,7 @@ impl FromStr for Link {
     /// Parses `container[:alias]`.
     fn from_str(text: &str) -> Result<Self, InvalidLink> {
         let (container, alias) = text.split_once(':').unwrap_or((text, text));
-        // Inspections of other engines contain `/web:/app/alias`.
+        // Other engines report links as `/web:/app/alias` in `inspect` output.
         let bare = |name: &str| name.rsplit('/').next().unwrap_or(name).to_owned();
         match (bare(container), bare(alias)) {
             (container, alias) if container.is_empty() || alias.is_empty() || alias.contains(':') => {
@@ -311,28 +311,28 @@ impl fmt::Display for Link {
     }
 }
 
-/// A container whose mounts another one gets.
+/// A `--volumes-from` entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumesFrom {
-    /// Id or name.
+    /// ID or name of the container whose mounts are inherited.
     pub container: String,
     /// Whether writable mounts stay writable.
     pub rw: bool,
 }
 
-/// Which shared memory and semaphores a container uses.
+/// A container's IPC namespace mode.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum IpcMode {
-    /// Its own, without /dev/shm.
+    /// A private namespace without `/dev/shm`.
     None,
-    /// Its own.
+    /// A private namespace.
     Private,
-    /// Its own, which others may join.
+    /// A private namespace that other containers may join.
     Shareable,
-    /// The host's.
+    /// The host's namespace.
     Host,
-    /// Those of another container, by id or name.
+    /// The namespace of another container, given by ID or name.
     Container(String),
 }
 
@@ -348,16 +348,16 @@ impl fmt::Display for IpcMode {
     }
 }
 
-/// Which processes a container sees.
+/// A container's PID namespace mode.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PidMode {
-    /// Its own.
+    /// A private namespace.
     #[default]
     Private,
-    /// The host's.
+    /// The host's namespace.
     Host,
-    /// Those of another container, by id or name.
+    /// The namespace of another container, given by ID or name.
     Container(String),
 }
 
@@ -371,18 +371,18 @@ impl fmt::Display for PidMode {
     }
 }
 
-/// Which control groups a container sees.
+/// A container's cgroup namespace mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CgroupNamespace {
-    /// Its own as the root.
+    /// A private namespace rooted at the container's cgroup.
     Private,
-    /// All of the host.
+    /// The host's namespace.
     Host,
 }
 
 impl CgroupNamespace {
-    /// The word in Docker's API.
+    /// Returns the mode's name in the Docker API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Private => "private",
@@ -391,40 +391,40 @@ impl CgroupNamespace {
     }
 }
 
-/// The rights of a container.
+/// A container's privileges and confinement settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Security {
-    /// Whether it gets all capabilities and devices, and no confinement.
+    /// Whether the container runs unconfined, with all capabilities and devices.
     pub privileged: bool,
-    /// Capabilities in addition to the default ones: `NET_ADMIN`, `CAP_NET_ADMIN` or `ALL`.
+    /// Capabilities to add to the default set, such as `NET_ADMIN`, `CAP_NET_ADMIN` or `ALL`.
     pub cap_add: Vec<String>,
-    /// Default capabilities that it does not get.
+    /// Capabilities to drop from the default set.
     pub cap_drop: Vec<String>,
-    /// Further restrictions.
+    /// Seccomp, AppArmor, SELinux and related options.
     pub options: SecurityOptions,
     /// Whether the root file system is read-only.
     pub readonly_rootfs: bool,
-    /// Paths that are hidden inside; `None`: the default ones.
+    /// Paths to mask in the container, or `None` for the default set.
     pub masked_paths: Option<Vec<String>>,
-    /// Paths that are read-only inside; `None`: the default ones.
+    /// Paths to make read-only in the container, or `None` for the default set.
     pub readonly_paths: Option<Vec<String>>,
 }
 
-/// Restrictions for which an engine can have defaults.
+/// Security options that can have engine-wide defaults.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SecurityOptions {
-    /// Whether exec gives no process more privileges.
+    /// Whether to prevent processes from gaining privileges through `execve`.
     pub no_new_privileges: Option<bool>,
-    /// Whether it may change its own control groups; `None`: only if it is privileged.
+    /// Whether the container may modify its own cgroups. If `None`, only privileged containers may.
     pub writable_cgroups: Option<bool>,
-    /// The system call filter; `None`: the default one, or none for a privileged container.
+    /// Seccomp filter. `None` selects the default filter, or no filter for a privileged container.
     pub seccomp: Option<Seccomp>,
-    /// Name of its AppArmor profile, or `unconfined`; `None`: the engine's own.
+    /// AppArmor profile name or `unconfined`. `None` selects the engine's profile.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub apparmor: Option<String>,
-    /// Its label under SELinux.
+    /// SELinux label options.
     #[serde(skip_serializing_if = "crate::is_zero")]
     pub label: LabelOptions,
 }
@@ -437,7 +437,7 @@ pub enum Seccomp {
     Default,
     /// No filter.
     Unconfined,
-    /// A profile: the content of a file in the format that container engines share (`seccomp.json`).
+    /// A custom profile in the standard `seccomp.json` format.
     Profile(String),
 }
 
@@ -445,21 +445,21 @@ pub enum Seccomp {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Log {
-    /// Its name; empty means the engine's default.
+    /// Driver name; empty means the engine's default.
     pub driver: String,
-    /// `max-size`, `max-file`, …
+    /// Driver options, such as `max-size` and `max-file`.
     pub options: BTreeMap<String, String>,
 }
 
-/// The original texts of a client of Docker's API. An engine stores them only for inspections.
+/// Options exactly as a Docker API client sent them. The engine stores them only for `inspect`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RawDockerConfig {
     /// Whether the client attaches to stdin, stdout and stderr.
     pub attach: (bool, bool, bool),
-    /// Whether it disabled networking in the old way.
+    /// Value of the legacy `NetworkDisabled` field.
     pub network_disabled: Option<bool>,
-    /// The file to which the client writes the id.
+    /// File to which the client writes the container ID.
     pub container_id_file: String,
     /// Values of `-v`.
     pub binds: Vec<String>,

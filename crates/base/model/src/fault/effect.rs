@@ -1,4 +1,4 @@
-//! What a fault does.
+//! Fault effects.
 
 use super::settings::{InvalidFault, InvalidValue, Reader, percent, share};
 use crate::string_enum::string_enum;
@@ -7,109 +7,108 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// The longest delay. Each packet that waits takes memory of the kernel.
+/// Maximum delay. It is bounded because every delayed packet occupies kernel memory.
 const MAX_DELAY: Duration = Duration::from_secs(60);
-/// Signals that a fault may send. STOP is none of them, because its effect would have no end.
+/// Signals that a fault may send. SIGSTOP is excluded because its effect would outlast the fault.
 const SIGNALS: [&str; 9] = ["KILL", "TERM", "INT", "HUP", "QUIT", "ABRT", "SEGV", "USR1", "USR2"];
 
 string_enum! {
-    /// Which packets of a container or node.
+    /// The direction of the affected traffic, relative to the target container or node.
     Direction, "direction":
-    /// Those that arrive.
+    /// Inbound packets.
     In = "in",
-    /// Those that it sends.
+    /// Outbound packets.
     Out = "out",
-    /// Both.
+    /// Inbound and outbound packets.
     Both = "both",
 }
 
-/// What a container gets in place of an answer of DNS.
+/// The response that replaces a real DNS response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DnsAnswer {
-    /// The name does not exist.
+    /// `NXDOMAIN`: the name does not exist.
     NoSuchName,
-    /// The server has failed.
+    /// `SERVFAIL`: the server failed.
     ServerFailure,
-    /// Nothing.
+    /// No response, so the query times out.
     Timeout,
-    /// This address.
+    /// A fixed address.
     Address(IpAddr),
 }
 
-/// How much memory is taken.
+/// The amount of memory that a fault consumes.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Pressure {
-    /// So many bytes.
+    /// A fixed number of bytes.
     Bytes(u64),
-    /// So much that this part of the container's limit is used.
+    /// Enough to raise usage to this fraction of the container's limit.
     UpTo(f64),
 }
 
-/// What a fault does. Numbers without a unit are parts of one.
+/// The effect of a fault. Floating-point values are fractions between 0 and 1.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
-    /// Packets arrive later, in their order.
+    /// Delays packets without reordering them.
     Latency {
-        /// By so much.
+        /// Base delay.
         delay: Duration,
-        /// Give or take this.
+        /// Maximum random deviation from the base delay.
         jitter: Duration,
     },
-    /// Packets are dropped.
+    /// Drops this fraction of packets.
     Loss(f64, Direction),
-    /// Packets arrive twice.
+    /// Duplicates this fraction of packets.
     Duplicate(f64),
-    /// Packets arrive after later ones.
+    /// Reorders this fraction of packets.
     Reorder(f64),
-    /// So many bits pass in a second.
+    /// Limits bandwidth, in bits per second.
     Bandwidth(u64, Direction),
-    /// No packet passes.
+    /// Drops all packets.
     Cut(Direction),
-    /// DNS is wrong or slow.
+    /// Replaces or delays DNS responses.
     Dns {
-        /// What comes; `None`: the right answer.
+        /// Replacement response, or `None` to keep the real one.
         answer: Option<DnsAnswer>,
-        /// How much later it comes.
+        /// Delay added to each response.
         delay: Duration,
-        /// For these names, in lower case and perhaps beginning with `*.`; for all if there is none.
+        /// Affected names, in lowercase and with an optional `*.` prefix. Empty means all names.
         names: Vec<String>,
     },
-    /// No file grows on the mount with this path.
+    /// Prevents files from growing on the mount that contains this path.
     DiskFull(String),
-    /// Disks are slow.
+    /// Throttles disk I/O.
     DiskSlow {
-        /// Bytes in a second.
+        /// Limit in bytes per second.
         bytes: Option<u64>,
-        /// Operations in a second.
+        /// Limit in operations per second.
         operations: Option<u64>,
     },
-    /// So many threads compete for the processors.
+    /// Loads the CPUs with this number of busy threads.
     Cpu(u64),
-    /// Memory is taken.
+    /// Consumes memory.
     Memory(Pressure),
-    /// The wall clock is off by so many seconds.
+    /// Skews the wall clock by this number of seconds.
     Clock(i64),
-    /// No process runs.
+    /// Suspends all processes.
     Pause,
-    /// The first process gets this signal.
+    /// Sends this signal to the container's main process.
     Kill(&'static str),
-    /// A node is cut off, and its tasks are killed.
+    /// Isolates a node from the network and kills its tasks.
     NodeDown,
 }
 
 impl Effect {
-    /// Takes the one effect of the settings.
+    /// Consumes the effect settings, which must specify exactly one effect.
     pub(super) fn read(from: &mut Reader) -> Result<Self, InvalidFault> {
         let all = [Self::on_packets(from)?, Self::on_processes(from)?].concat();
         match all.as_slice() {
             [one] => one.clone().directed(from),
-            [] => Err(InvalidFault::new(
-                "effect",
-                "there is none: give one, such as latency, cut, pause or kill",
-            )),
+            [] => {
+                Err(InvalidFault::new("effect", "an effect is required, such as latency, cut, pause or kill"))
+            }
             [a, b, ..] => Err(InvalidFault::new(
                 "effect",
-                format!("a fault has one, not {a} and {b}: two faults may hit the same container"),
+                format!("cannot combine {a} and {b} in one fault; create two faults with the same target"),
             )),
         }
     }
@@ -118,7 +117,7 @@ impl Effect {
         let latency = match delay(from, "latency")? {
             Some(delay) => match from.time("jitter")?.unwrap_or_default() {
                 jitter if jitter > delay => {
-                    return Err(InvalidFault::new("jitter", "it is more than the latency"));
+                    return Err(InvalidFault::new("jitter", "must not exceed the latency"));
                 }
                 jitter => Some(Self::Latency { delay, jitter }),
             },
@@ -170,7 +169,7 @@ impl Effect {
         Ok(self)
     }
 
-    /// The packets on which it acts, if peers and ports may narrow them down.
+    /// Returns the traffic direction, or `None` if the effect cannot be filtered by peer and port.
     pub fn direction(&self) -> Option<Direction> {
         match self {
             Self::Latency { .. } | Self::Duplicate(_) | Self::Reorder(_) => Some(Direction::In),
@@ -181,18 +180,19 @@ impl Effect {
         }
     }
 
-    /// Whether it does something that can't be taken back. Then victims are chosen once in a round.
+    /// Returns whether the effect is irreversible. Victims of such effects are chosen only once per round.
     pub fn is_once(&self) -> bool {
         matches!(self, Self::Kill(_) | Self::NodeDown)
     }
 
-    /// Whether a whole node can have it.
+    /// Returns whether the effect can target an entire node.
     pub fn suits_nodes(&self) -> bool {
         self.direction().is_some()
             || matches!(self, Self::NodeDown | Self::Cpu(_) | Self::Memory(Pressure::Bytes(_)))
     }
 
-    /// Whether a container can't have both at a time. A process has one tracer, and a cgroup one limit.
+    /// Returns whether the two effects are mutually exclusive on a container. A process can have only one
+    /// tracer, and a cgroup only one I/O limit.
     pub fn excludes(&self, other: &Self) -> bool {
         let traces = |effect: &Self| matches!(effect, Self::Pause | Self::Clock(_) | Self::DiskFull(_));
         traces(self) && traces(other)
@@ -239,7 +239,7 @@ impl fmt::Display for Effect {
     }
 }
 
-/// Bytes in the largest unit that leaves a whole number.
+/// Formats a byte count in the largest unit that divides it evenly.
 fn sized(bytes: u64) -> String {
     let power = (bytes.trailing_zeros() / 10).min(3);
     format!("{}{}", bytes >> (10 * power), ["", "k", "m", "g"][power as usize])
@@ -248,7 +248,7 @@ fn sized(bytes: u64) -> String {
 fn delay(from: &mut Reader, key: &str) -> Result<Option<Duration>, InvalidFault> {
     match from.time(key)? {
         Some(time) if time.is_zero() || time > MAX_DELAY => {
-            Err(InvalidFault::new(key, "it must be more than zero, and a minute at most"))
+            Err(InvalidFault::new(key, "must be greater than zero and at most 1m"))
         }
         other => Ok(other),
     }
@@ -286,7 +286,7 @@ fn pressure(text: &str) -> Result<Pressure, InvalidValue> {
 }
 
 fn offset(text: &str) -> Result<i64, InvalidValue> {
-    /// Fifty years. A time before 1970 is an error to many programs.
+    /// 50 years, because many applications cannot handle times before 1970.
     const MAX_OFFSET_SECS: u64 = 50 * 365 * 24 * 3600;
     let (sign, time) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
     let time = duration::parse(time)?;

@@ -1,4 +1,4 @@
-//! What the leader and a node tell each other while faults run.
+//! Messages exchanged between the leader and the nodes during fault injection.
 
 use super::Settings;
 use super::record::RequestCounts;
@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// A container or a node that is hit.
+/// A container or node affected by a fault.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Victim {
-    /// The container's id; `None`: the node itself.
+    /// Container ID. Unset if the victim is the node itself.
     pub container: Option<ReportedContainerId>,
-    /// Its name for people.
+    /// Display name.
     pub name: String,
 }
 
@@ -24,91 +24,91 @@ pub struct Victim {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Injection {
-    /// The fault.
+    /// Fault ID.
     pub fault: ResourceId,
     /// The fault's name.
     pub name: String,
     /// The fault's settings.
     pub settings: Settings,
-    /// The round.
+    /// Round number.
     pub round: u64,
-    /// Who is hit.
+    /// Affected container or node.
     pub victim: Victim,
-    /// The addresses at the other end; `None`: anybody.
+    /// Remote addresses whose traffic is affected. Unset means all addresses.
     pub peers: Option<Vec<Subnet>>,
-    /// The end, in the cluster's time.
+    /// End time, by the cluster clock.
     #[schemars(with = "crate::time::Time")]
     pub ends_at: Timestamp,
-    /// The node's host name.
+    /// The node's hostname.
     pub node: String,
 }
 
 impl Injection {
-    /// Whether both are the same one. Its peers may change.
+    /// Returns whether both values identify the same injection. Peers are ignored because they may change.
     pub fn is(&self, other: &Self) -> bool {
         (&self.fault, self.round, &self.victim.container)
             == (&other.fault, other.round, &other.victim.container)
     }
 }
 
-/// What the leader wants of a node.
+/// The desired fault injection state, sent by the leader to a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct InjectionRequest {
-    /// The cluster's time.
+    /// Current time by the cluster clock.
     pub now: Timestamp,
-    /// The names of all faults that are not over, by id. The node's stop button needs them.
+    /// Names of all unfinished faults, keyed by ID. The node needs them to stop faults locally.
     pub faults: BTreeMap<ResourceId, String>,
-    /// Injections that begin or go on. All others end. None begins twice.
+    /// Injections to start or continue. All others are stopped, and none is started twice.
     pub injections: Vec<Injection>,
 }
 
-/// What a node tells the leader.
+/// A node's fault injection status, reported to the leader.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeInventory {
-    /// Its containers that run, are paused, or wait for their restart. Also those outside services that have ended during a fault.
+    /// Running, paused and restarting containers, plus standalone containers that exited during a fault.
     pub containers: Vec<ObservedContainer>,
-    /// Injections that last.
+    /// Active injections.
     pub injections: Vec<Injection>,
     /// Injections that have ended or failed before the end of their round.
     pub past: Vec<Injection>,
-    /// Faults that were stopped at this node.
+    /// Faults that were stopped locally on this node.
     pub stopped: Vec<ResourceId>,
-    /// What its router has passed on since it began, by service.
+    /// Per-service counts of the requests that the node's reverse proxy has forwarded since it started.
     pub requests: BTreeMap<ServiceId, RequestCounts>,
 }
 
-/// A container in a survey.
+/// A container in a node's inventory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ObservedContainer {
-    /// Id.
+    /// Container ID.
     #[serde(rename = "ID")]
     pub id: ReportedContainerId,
-    /// Name.
+    /// Container name.
     pub name: String,
-    /// The task whose container it is.
+    /// Task that owns the container, if any.
     pub task: Option<TaskId>,
-    /// `PROJECT/SERVICE` of a container that docker compose has made.
+    /// `PROJECT/SERVICE`, if the container was created by `docker compose`.
     pub compose_service: Option<String>,
-    /// Those of its labels that the leader has asked for.
+    /// The subset of the container's labels that the leader requested.
     pub labels: BTreeMap<String, String>,
-    /// Whether it runs, and has passed its health check if it has one.
+    /// Whether the container is running and passes its health check, if it has one.
     pub is_healthy: bool,
-    /// The id of the container or sandbox whose network namespace it has, if that is not its own.
+    /// ID of the container or sandbox whose network namespace this container joined, if any.
     pub network_of: Option<SandboxId>,
-    /// Its addresses.
+    /// The container's addresses on each network.
     pub addresses: Vec<ObservedAddress>,
 }
 
-/// An address of a container. It means that container only within its network.
+/// A container address, which is unique only within its network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ObservedAddress {
-    /// The network's id.
+    /// Network ID.
     pub network: NetworkId,
-    /// The address.
+    /// IP address on that network.
     #[serde(rename = "IP")]
     pub ip: IpAddr,
 }

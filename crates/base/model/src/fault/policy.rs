@@ -1,112 +1,118 @@
-//! A fault's settings, understood.
+//! Parsed and validated fault settings.
 
 use super::settings::{InvalidFault, InvalidValue, Reader, Settings, share};
 use super::{Effect, Selector};
 use std::time::Duration;
 
-/// The shortest round. The nodes have to be asked first.
+/// Minimum round duration, which leaves time to query the nodes first.
 const MIN_ROUND_DURATION: Duration = Duration::from_secs(1);
-/// The round of a signal whose length is not given.
+/// Default round duration for the `kill` effect.
 const DEFAULT_SIGNAL_ROUND: Duration = Duration::from_secs(3);
-/// So many probes and ports a fault may have.
+/// Limits on the number of probes and ports per fault.
 const MAX_PROBES: usize = 16;
 const MAX_PORTS: usize = 64;
 
-/// What a fault does, to whom, when, and within which budget.
+/// The effect, targets, schedule and budget of a fault.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Policy {
-    /// Whom it may hit.
+    /// Containers or nodes that are eligible as victims.
     pub target: Selector,
-    /// What it does.
+    /// Effect applied to each victim.
     pub effect: Effect,
-    /// The other end of the packets; `None`: anybody for containers, all other nodes for nodes.
+    /// Remote end of the affected traffic. `None` means any peer for containers, and all other nodes for
+    /// nodes.
     pub peer: Option<Selector>,
-    /// The ports at either end; all packets if there is none.
+    /// Source or destination ports to match. Empty matches all packets.
     pub ports: Vec<u16>,
-    /// When.
+    /// Timing of the rounds.
     pub schedule: Schedule,
-    /// How much at a time.
+    /// Limits on simultaneous disruption.
     pub budget: Budget,
-    /// What is asked meanwhile.
+    /// HTTP probes to run while the fault is active.
     pub probes: Vec<Probe>,
-    /// What the report checks.
+    /// Thresholds that the report checks.
     pub expectations: Expectations,
 }
 
-/// When a fault acts. Times count from its creation.
+/// The timing of a fault, relative to its creation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Schedule {
-    /// The first round begins then.
+    /// Delay before the first round.
     pub after: Duration,
     /// The length of a round.
     pub length: Duration,
-    /// The time from the begin of one round to that of the next.
+    /// Interval between the starts of consecutive rounds.
     pub every: Duration,
-    /// The time from the begin of the first round to the end of all.
+    /// Time from the start of the first round until injection stops.
     pub duration: Duration,
-    /// The fault only watches for this time afterwards.
+    /// Monitoring period after injection stops.
     pub recovery: Duration,
 }
 
-/// Where a fault is in its schedule.
+/// A phase of a fault's schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SchedulePhase {
     /// Before the first round.
     Before,
-    /// In the round with this number, counted from 1.
+    /// In the round with this number (1-based).
     Round(u64),
-    /// After a round, and before the end.
+    /// Between rounds.
     Between,
-    /// After the end, while it still watches.
+    /// In the monitoring period after injection has stopped.
     Recovery,
-    /// After that.
+    /// After the recovery period.
     Over,
 }
 
 /// A number of tasks or nodes.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Limit {
-    /// So many.
+    /// An absolute count.
     Count(u64),
-    /// This part of all.
+    /// A fraction of the total.
     Share(f64),
 }
 
-/// How much a fault may do at a time.
+/// The disruption budget of a fault.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Budget {
-    /// So many tasks of a service, or nodes, may be hit or missing.
+    /// Maximum number of nodes, or tasks per service, that may be affected or unavailable at once.
     pub max: Limit,
-    /// So many tasks of each service stay healthy and untouched.
+    /// Minimum number of tasks per service that must remain healthy and unaffected.
     pub min_healthy: Limit,
 }
 
-/// An address that is asked while a fault runs.
+/// An HTTP endpoint that is polled while a fault runs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Probe {
     /// `HOST:PORT` of the server.
     pub server: String,
-    /// The value of the header `Host`.
+    /// Value of the `Host` header.
     pub host: String,
     /// Path and query.
     pub path: String,
 }
 
-/// What should hold in spite of a fault.
+/// Thresholds that the application is expected to meet during a fault.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Expectations {
-    /// At most this part of the requests fails during the rounds.
+    /// Maximum fraction of requests that may fail during rounds.
     pub max_failed: Option<f64>,
-    /// No probe takes longer.
+    /// Maximum probe response time.
     pub max_answer_time: Option<Duration>,
 }
 
 impl Policy {
-    /// Reads and checks settings.
+    /// Parses and validates fault settings.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a setting is unknown, malformed, out of range or incompatible with another, if the target or
+    /// duration is missing, or if there is not exactly one effect.
     pub fn from_settings(settings: &Settings) -> Result<Self, InvalidFault> {
         let from = &mut Reader::new(settings)?;
         let effect = Effect::read(from)?;
-        let nobody = || InvalidFault::new("target", "there is none: say whom it hits, such as service=web");
+        let nobody = || InvalidFault::new("target", "a target is required, such as service=web");
         let port = |text: &str| {
             text.parse::<std::num::NonZeroU16>()
                 .map(u16::from)
@@ -133,7 +139,7 @@ impl Policy {
         policy.check().map(|()| policy)
     }
 
-    /// Whether a report has something to check.
+    /// Returns whether the policy has any expectations for the report to check.
     pub fn expects(&self) -> bool {
         let Expectations { max_failed, max_answer_time } = self.expectations;
         max_failed.is_some() || max_answer_time.is_some() || !self.schedule.recovery.is_zero()
@@ -143,31 +149,31 @@ impl Policy {
         let (on_nodes, effect) = (self.target.means_nodes(), &self.effect);
         let refuse = |key, reason: &str| Err(InvalidFault::new(key, reason));
         if !self.target.addresses.is_empty() {
-            return refuse("target", "only a peer can be an address");
+            return refuse("target", "address selectors are only valid for peers");
         }
         if on_nodes && !effect.suits_nodes() {
             return refuse(
                 "target",
-                &format!("a node can't have {effect}: add a term for its containers, such as service=web"),
+                &format!("cannot apply {effect} to a node; add a container selector, such as service=web"),
             );
         }
         if !on_nodes && *effect == Effect::NodeDown {
-            return refuse("target", "node-down takes only node=NAME and node.label=KEY[=VALUE]");
+            return refuse("target", "node-down accepts only node=NAME and node.label=KEY[=VALUE]");
         }
         if on_nodes && self.peer.as_ref().is_some_and(Selector::means_containers) {
-            return refuse("peer", "the peers of a node are nodes or addresses");
+            return refuse("peer", "must select nodes or addresses when the target is a node");
         }
         if self.budget.most(1) == 0 {
-            return refuse("max", "nobody could be hit");
+            return refuse("max", "must be greater than zero");
         }
         if self.ports.len() > MAX_PORTS {
-            return refuse("port", &format!("a fault has {MAX_PORTS} at most"));
+            return refuse("port", &format!("at most {MAX_PORTS} ports are allowed"));
         }
         if self.probes.len() > MAX_PROBES {
-            return refuse("probe", &format!("a fault has {MAX_PROBES} at most"));
+            return refuse("probe", &format!("at most {MAX_PROBES} probes are allowed"));
         }
         if self.expectations.max_answer_time.is_some() && self.probes.is_empty() {
-            return refuse("max-answer-time", "it needs a probe");
+            return refuse("max-answer-time", "requires a probe");
         }
         Ok(())
     }
@@ -179,27 +185,27 @@ impl Schedule {
         let refuse = |key, reason| Err(InvalidFault::new(key, reason));
         let (length, duration) = match (length, every, duration) {
             (_, Some(_), None) => {
-                return refuse("duration", "a fault needs an end: say for how long it is repeated");
+                return refuse("duration", "a total duration is required for a repeating fault");
             }
             (None, None, None) if matches!(effect, Effect::Kill(_)) => {
                 (DEFAULT_SIGNAL_ROUND, DEFAULT_SIGNAL_ROUND)
             }
             (None, None, None) => {
-                return refuse("for", "a fault needs an end: say how long it lasts, such as 30s");
+                return refuse("for", "a duration is required, such as 30s");
             }
             (None, Some(every), Some(duration)) if matches!(effect, Effect::Kill(_)) => (every, duration),
-            (None, Some(_), _) => return refuse("for", "say how long each round lasts"),
+            (None, Some(_), _) => return refuse("for", "a round duration is required for a repeating fault"),
             (Some(length), _, Some(duration)) => (length, duration),
             (Some(one), None, None) | (None, None, Some(one)) => (one, one),
         };
         if length < MIN_ROUND_DURATION {
-            return refuse("for", "a round lasts a second at least");
+            return refuse("for", "a round must last at least 1s");
         }
         if every.is_some_and(|every| every < length) {
-            return refuse("every", "it is less than the length of a round");
+            return refuse("every", "must not be shorter than one round");
         }
         if duration < length {
-            return refuse("duration", "it is less than the length of a round");
+            return refuse("duration", "must not be shorter than one round");
         }
         Ok(Self {
             after: from.time("after")?.unwrap_or_default(),
@@ -210,12 +216,12 @@ impl Schedule {
         })
     }
 
-    /// The time from the creation until nothing is watched any more.
+    /// Returns the total time from creation to the end of the recovery period.
     pub fn whole(&self) -> Duration {
         self.after + self.duration + self.recovery
     }
 
-    /// Where a fault of this age is, and for how long it stays there.
+    /// Returns the phase of a fault of the given age, and the time remaining in that phase.
     pub fn at(&self, age: Duration) -> (SchedulePhase, Duration) {
         let Some(gone) = age.checked_sub(self.after) else {
             return (SchedulePhase::Before, self.after - age);
@@ -224,7 +230,7 @@ impl Schedule {
             let left = self.whole().saturating_sub(age);
             return (if left.is_zero() { SchedulePhase::Over } else { SchedulePhase::Recovery }, left);
         };
-        // Seven days have fewer seconds than fit.
+        // The cast cannot truncate: there is at most one round per second, for at most seven days.
         let before = (gone.as_nanos() / self.every.as_nanos()) as u32;
         let into = gone - self.every * before;
         match into < self.length {
@@ -243,23 +249,24 @@ impl Limit {
         }
     }
 
-    /// The number for a group of this size. A part is rounded up, as in a disruption budget of Kubernetes.
+    /// Resolves the limit for a group of `size` members. Fractions round up, as in Kubernetes disruption
+    /// budgets.
     fn for_group_size(self, size: u64) -> u64 {
         match self {
             Self::Count(count) => count,
-            // 0.07 × 100 is a little more than 7.
+            // Compensate for floating-point error: 0.07 × 100 is slightly more than 7.
             Self::Share(share) => (share * size as f64 - 1e-9).ceil() as u64,
         }
     }
 }
 
 impl Budget {
-    /// How many of a group may be hit or missing.
+    /// Returns how many members of a group of `size` may be affected or unavailable.
     pub fn most(&self, size: u64) -> u64 {
         self.max.for_group_size(size)
     }
 
-    /// How many of a group must stay whole.
+    /// Returns how many members of a group of `size` must remain healthy and unaffected.
     pub fn least(&self, size: u64) -> u64 {
         self.min_healthy.for_group_size(size)
     }
@@ -284,7 +291,7 @@ impl Probe {
         Ok(Self { server, host: host.unwrap_or(authority).to_owned(), path: path.to_owned() })
     }
 
-    /// Its name in reports.
+    /// Returns the probe's display name for reports.
     pub fn name(&self) -> String {
         format!("http://{}{}", self.host, self.path)
     }

@@ -1,4 +1,4 @@
-//! The record of a fault, and the report that is made of it.
+//! A fault's event log and the report derived from it.
 
 use super::Fault;
 use super::settings::percent;
@@ -6,22 +6,22 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Counted requests.
+/// Request statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RequestCounts {
-    /// All of them.
+    /// Total number of requests.
     pub count: u64,
-    /// Those without an answer, or with a status from 500 on. For probes, from 400 on.
+    /// Number of requests with no response or a status of 500 or higher (400 or higher for probes).
     pub failed: u64,
-    /// How long all took together, in seconds.
+    /// Sum of all response times, in seconds.
     pub seconds: f64,
-    /// How long the slowest took, in seconds. Only probes know it.
+    /// Longest response time, in seconds. Measured only for probes.
     pub slowest: f64,
 }
 
 impl RequestCounts {
-    /// Adds other requests.
+    /// Merges `other` into these statistics.
     pub fn add(&mut self, other: Self) {
         self.count = self.count.saturating_add(other.count);
         self.failed = self.failed.saturating_add(other.failed);
@@ -29,7 +29,7 @@ impl RequestCounts {
         self.slowest = self.slowest.max(other.slowest);
     }
 
-    /// What a counter has gained. One that is lower has begun anew.
+    /// Returns the increase since `before`. A lower count is treated as a counter reset.
     #[must_use]
     pub fn since(self, before: Self) -> Self {
         let Some(count) = self.count.checked_sub(before.count) else { return self };
@@ -37,108 +37,110 @@ impl RequestCounts {
         Self { count, failed: self.failed.saturating_sub(before.failed), seconds, slowest: 0.0 }
     }
 
-    /// The part that failed.
+    /// Returns the fraction of requests that failed.
     pub fn failed_share(&self) -> f64 {
         self.failed as f64 / self.count.max(1) as f64
     }
 
-    /// The same as a percentage, to a hundredth. It is 0% only if none failed.
+    /// Formats the failure rate as a percentage rounded to two decimals. The result is `0%` only if no
+    /// request failed.
     pub fn failed_percent(&self) -> String {
         percent((self.failed_share() * 1e4).round().max(f64::from(self.failed > 0)) / 1e4)
     }
 }
 
-/// Something that a fault has done or seen.
+/// An action or observation recorded during a fault.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "What", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
 pub enum FaultEvent {
-    /// An injection has begun.
+    /// An injection started.
     Began {
-        /// Its round.
+        /// Round number.
         round: u64,
-        /// Who is hit.
+        /// Name of the affected container or node.
         victim: String,
-        /// What is done, and by what means.
+        /// Description of the effect and the mechanism used.
         detail: String,
     },
     /// An injection has ended.
     Ended {
-        /// Who was hit.
+        /// Name of the affected container or node.
         victim: String,
-        /// Why.
+        /// Reason the injection ended.
         detail: String,
     },
-    /// An injection could not begin, or broke.
+    /// An injection failed to start or failed while active.
     Failed {
-        /// Who should have been hit.
+        /// Name of the targeted container or node.
         victim: String,
-        /// Why.
+        /// Error message.
         detail: String,
     },
-    /// Nobody was hit in a round so far.
+    /// No victim has been selected in this round yet.
     HeldBack {
-        /// The round.
+        /// Round number.
         round: u64,
-        /// Why.
+        /// Reason no victim was selected.
         detail: String,
     },
-    /// This node leads, and counts health and requests from now on. Nobody does that during an election.
+    /// This node is the leader and has started monitoring health and requests. Monitoring pauses during
+    /// elections.
     Watching,
-    /// A probe has failed for a reason for the first time.
+    /// A probe failed with an error that it had not reported before.
     ProbeFailed {
-        /// The probe.
+        /// Probe name.
         subject: String,
-        /// Why.
+        /// Error message.
         detail: String,
     },
-    /// The stop button was pressed.
+    /// The fault was stopped by a user.
     Stopped,
-    /// The fault is over, and its last requests are counted.
+    /// The fault has finished, and its request counts are final.
     Closed,
     /// The number of a service's healthy containers has changed.
     Health {
-        /// The service, or a container outside services.
+        /// Name of the service or standalone container.
         subject: String,
-        /// So many are healthy.
+        /// Number of healthy containers.
         healthy: u64,
-        /// So many should be.
+        /// Desired number of containers.
         desired: u64,
     },
-    /// Requests were counted.
+    /// A sample of request statistics.
     Requests {
-        /// A probe, or a service behind the front door.
+        /// Name of the probe or HTTP ingress service.
         subject: String,
-        /// Whether that was during a round.
+        /// Whether the sample was taken during a round.
         in_round: bool,
-        /// What became of them.
+        /// Request counts and response times.
         tally: RequestCounts,
     },
 }
 
-/// One line of the record.
+/// An entry in a fault's event log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 #[schemars(rename = "FaultRecordEntry")]
 pub struct Entry {
-    /// When, in the cluster's time as far as the node knows it.
+    /// Event time, by the node's estimate of the cluster clock.
     #[schemars(with = "crate::time::Time")]
     pub time: Timestamp,
-    /// The host name of the node that has noted it.
+    /// Hostname of the node that recorded the event.
     pub node: String,
-    /// What.
+    /// Event type and details.
     #[serde(flatten)]
     pub what: FaultEvent,
 }
 
-/// The requests of one subject.
+/// Request statistics for one probe or service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RequestRow {
-    /// A probe, or a service behind the front door.
+    /// Name of the probe or HTTP ingress service.
     pub subject: String,
-    /// During the rounds.
+    /// Requests made during rounds.
     pub in_rounds: RequestCounts,
-    /// Before, between and after them.
+    /// Requests made before, between and after rounds.
     pub otherwise: RequestCounts,
 }
 
@@ -146,33 +148,33 @@ pub struct RequestRow {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HealthRow {
-    /// The service, or a container outside services.
+    /// Name of the service or standalone container.
     pub subject: String,
-    /// So many containers should be healthy.
+    /// Desired number of healthy containers.
     pub desired: u64,
-    /// The fewest that were.
+    /// Lowest observed number of healthy containers.
     pub lowest: u64,
-    /// So many were at the end.
+    /// Final number of healthy containers.
     pub last: u64,
-    /// For how long some were missing, in seconds.
+    /// Time spent below the desired number, in seconds.
     pub seconds_short: f64,
 }
 
-/// What a fault has done, and what happened meanwhile.
+/// A report of a fault's injections and their observed impact.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 #[schemars(rename = "FaultReport")]
 pub struct Report {
-    /// The fault.
+    /// The fault that the report covers.
     pub fault: Fault,
-    /// The record without the counts of requests, oldest first.
+    /// Event log, oldest first, excluding request samples.
     pub entries: Vec<Entry>,
-    /// Those counts, added up.
+    /// Aggregated request statistics.
     pub requests: Vec<RequestRow>,
-    /// The health of what the fault aims at.
+    /// Health of the targeted services and containers.
     pub health: Vec<HealthRow>,
-    /// What did not go as expected, a sentence each.
+    /// One message for each unmet expectation.
     pub unmet: Vec<String>,
-    /// Why a part of the record is missing.
+    /// Explanations for missing parts of the event log.
     pub warnings: Vec<String>,
 }

@@ -1,33 +1,35 @@
-//! Selectors: which containers or nodes are meant.
+//! Selectors for the targets and peers of a fault.
 
 use super::settings::{InvalidFault, InvalidValue, Reader};
 use crate::subnet::{IpFamily, Subnet};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// A label that must be there, perhaps with a value.
+/// A required label key and, optionally, its required value.
 type Label = (String, Option<String>);
 
-/// Terms, as in Docker's filters: one of the names must fit, and all labels. With terms about nodes alone, it means
-/// nodes. Beside others, they narrow the containers down to those nodes.
+/// A set of terms that selects containers or nodes.
+///
+/// As in Docker's filters, any one name and all labels must match. Node terms on their own select nodes.
+/// Combined with container terms, they restrict the selection to containers on those nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selector {
     /// Names of services.
     pub services: Vec<String>,
-    /// Names or ids of containers.
+    /// Container names or IDs.
     pub containers: Vec<String>,
     /// Labels of containers, or of their services.
     pub labels: Vec<Label>,
-    /// Host names or ids of nodes.
+    /// Node hostnames or IDs.
     pub nodes: Vec<String>,
     /// Labels of nodes.
     pub node_labels: Vec<Label>,
-    /// Addresses, which only peers have. They count beside everything else.
+    /// Addresses selected in addition to the other matches. Valid only for peers.
     pub addresses: Vec<Subnet>,
 }
 
 impl Selector {
-    /// Takes the terms of one setting; `None` if there are none.
+    /// Consumes and parses the terms of setting `key`. Returns `None` if there are none.
     pub(super) fn read(from: &mut Reader, key: &str) -> Result<Option<Self>, InvalidFault> {
         let mut selector = Self::default();
         for term in from.list(key, |text| Ok::<_, InvalidFault>(text.to_owned()))? {
@@ -56,23 +58,23 @@ impl Selector {
         Ok(())
     }
 
-    /// Whether it means containers.
+    /// Returns whether this selects containers.
     pub fn means_containers(&self) -> bool {
         !(self.services.is_empty() && self.containers.is_empty() && self.labels.is_empty())
     }
 
-    /// Whether it means whole nodes.
+    /// Returns whether this selects entire nodes.
     pub fn means_nodes(&self) -> bool {
         !(self.means_containers() || self.nodes.is_empty() && self.node_labels.is_empty())
     }
 
-    /// Whether a node with these names and sets of labels fits the terms about nodes.
+    /// Returns whether a node with the given names and label sets matches the node terms.
     pub fn fits_node(&self, names: &[&str], labels: &[&BTreeMap<String, String>]) -> bool {
         (self.nodes.is_empty() || self.nodes.iter().any(|name| names.contains(&name.as_str())))
             && has_all(&self.node_labels, labels)
     }
 
-    /// Whether a container fits the terms about containers. An id needs twelve digits.
+    /// Returns whether a container matches the container terms. ID prefixes must have at least 12 digits.
     pub fn fits_container(
         &self,
         (id, name): (&str, &str),

@@ -1,4 +1,4 @@
-//! The settings of a fault, as texts.
+//! Unparsed fault settings and helpers for reading them.
 
 use crate::duration::{self, InvalidDuration};
 use crate::size::InvalidSize;
@@ -10,19 +10,19 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
-/// The longest time in a setting.
+/// Maximum value of a duration setting.
 const MAX_DURATION: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// A setting that faults have.
+/// The definition of a fault setting.
 #[derive(Debug, Clone, Copy)]
 pub struct Key {
-    /// Its name in files and in the API, and that of its flag.
+    /// Name used in files, in the API and as the CLI flag.
     pub name: &'static str,
-    /// The form of its value; empty for a switch.
+    /// Value placeholder for help output; empty for a boolean flag.
     pub form: &'static str,
-    /// The group in which help shows it.
+    /// Help section heading.
     pub group: &'static str,
-    /// What it means.
+    /// Help text.
     pub help: &'static str,
 }
 
@@ -30,68 +30,68 @@ const fn key(group: &'static str, name: &'static str, form: &'static str, help: 
     Key { name, form, group, help }
 }
 
-const GROUP_TARGETS: &str = "Whom it hits";
-const GROUP_EFFECTS: &str = "What it does (one of them)";
-const GROUP_DETAILS: &str = "Details";
-const GROUP_SCHEDULE: &str = "When";
-const GROUP_MONITORING: &str = "What is watched";
+const GROUP_TARGETS: &str = "Targets";
+const GROUP_EFFECTS: &str = "Effects (choose one)";
+const GROUP_DETAILS: &str = "Effect options";
+const GROUP_SCHEDULE: &str = "Schedule";
+const GROUP_MONITORING: &str = "Monitoring";
 
-/// All settings.
+/// All supported fault settings.
 #[rustfmt::skip]
 pub const KEYS: [Key; 33] = [
-    key(GROUP_TARGETS, "target", "TERM", "service=NAME, container=NAME, label=KEY[=VALUE], node=NAME or node.label=KEY[=VALUE]; may be repeated"),
-    key(GROUP_TARGETS, "max", "COUNT", "So many tasks of a service, or nodes, may be hit or missing at a time: a number, a percentage or all [default: 1]"),
-    key(GROUP_TARGETS, "min-healthy", "COUNT", "So many tasks of each service stay healthy and untouched: a number or a percentage [default: 0]"),
-    key(GROUP_EFFECTS, "latency", "TIME", "Delay the packets that arrive"),
-    key(GROUP_EFFECTS, "loss", "PERCENT", "Drop a part of the packets"),
-    key(GROUP_EFFECTS, "duplicate", "PERCENT", "Let a part of the packets arrive twice"),
-    key(GROUP_EFFECTS, "reorder", "PERCENT", "Let a part of the packets arrive 10 ms after those behind them"),
-    key(GROUP_EFFECTS, "bandwidth", "RATE", "Limit the network, such as 1mbit"),
+    key(GROUP_TARGETS, "target", "TERM", "Target selector: service=NAME, container=NAME, label=KEY[=VALUE], node=NAME or node.label=KEY[=VALUE]; may be repeated"),
+    key(GROUP_TARGETS, "max", "COUNT", "Maximum nodes, or tasks per service, affected or unavailable at once: a number, a percentage or all [default: 1]"),
+    key(GROUP_TARGETS, "min-healthy", "COUNT", "Minimum tasks per service to keep healthy and unaffected: a number or a percentage [default: 0]"),
+    key(GROUP_EFFECTS, "latency", "TIME", "Delay inbound packets"),
+    key(GROUP_EFFECTS, "loss", "PERCENT", "Drop a percentage of packets"),
+    key(GROUP_EFFECTS, "duplicate", "PERCENT", "Duplicate a percentage of packets"),
+    key(GROUP_EFFECTS, "reorder", "PERCENT", "Reorder a percentage of packets by delaying them 10 ms"),
+    key(GROUP_EFFECTS, "bandwidth", "RATE", "Limit network bandwidth (e.g. 1mbit)"),
     key(GROUP_EFFECTS, "cut", "", "Drop all packets"),
-    key(GROUP_EFFECTS, "dns", "ANSWER", "Replace the answers of DNS: nxdomain, servfail, timeout or an address"),
-    key(GROUP_EFFECTS, "dns-delay", "TIME", "Delay the answers of DNS"),
-    key(GROUP_EFFECTS, "disk-full", "PATH", "Let no file grow on the mount that holds this path"),
-    key(GROUP_EFFECTS, "disk-rate", "SIZE", "Limit the bytes that are read from disks, and written to them, in a second"),
-    key(GROUP_EFFECTS, "disk-iops", "COUNT", "Limit the reads from disks, and the writes, in a second"),
-    key(GROUP_EFFECTS, "cpu", "COUNT", "Keep so many threads busy"),
-    key(GROUP_EFFECTS, "memory", "SIZE", "Take so much memory, or fill a container's limit up to a percentage"),
-    key(GROUP_EFFECTS, "clock", "OFFSET", "Let the wall clock be off, such as +2h or -30s"),
-    key(GROUP_EFFECTS, "pause", "", "Hold all processes"),
-    key(GROUP_EFFECTS, "kill", "SIGNAL", "Send a signal to the first process, once in each round: KILL, TERM, …"),
-    key(GROUP_EFFECTS, "node-down", "", "Cut a node off from all others, and kill its tasks"),
-    key(GROUP_DETAILS, "jitter", "TIME", "The latency of each packet differs by up to this"),
-    key(GROUP_DETAILS, "peer", "TERM", "Only packets from or to these: terms as for a target, or address=IP[/PREFIX]; may be repeated"),
-    key(GROUP_DETAILS, "port", "PORT", "Only TCP and UDP packets from or to this port; may be repeated"),
-    key(GROUP_DETAILS, "direction", "WAY", "For loss, bandwidth and a cut: in, out or both [default: in for loss, else both]"),
-    key(GROUP_DETAILS, "dns-name", "NAME", "Only answers for this name, or for *.DOMAIN; may be repeated"),
-    key(GROUP_SCHEDULE, "for", "TIME", "The length of a round"),
-    key(GROUP_SCHEDULE, "every", "TIME", "Begin a round this often [default: there is one]"),
-    key(GROUP_SCHEDULE, "duration", "TIME", "End after this time [default: after one round]"),
-    key(GROUP_SCHEDULE, "after", "TIME", "Only watch for this time before the first round"),
-    key(GROUP_MONITORING, "probe", "URL [HOST]", "Ask this http:// address ten times a second, with this Host header; may be repeated"),
-    key(GROUP_MONITORING, "max-failed", "PERCENT", "Expect that no more requests fail during the rounds"),
-    key(GROUP_MONITORING, "max-answer-time", "TIME", "Expect that no probe takes longer"),
-    key(GROUP_MONITORING, "recovery", "TIME", "Watch so long after the end, and expect that all tasks run by then"),
+    key(GROUP_EFFECTS, "dns", "ANSWER", "Replace DNS responses with nxdomain, servfail, timeout or an address"),
+    key(GROUP_EFFECTS, "dns-delay", "TIME", "Delay DNS responses"),
+    key(GROUP_EFFECTS, "disk-full", "PATH", "Simulate a full disk on the mount that contains this path"),
+    key(GROUP_EFFECTS, "disk-rate", "SIZE", "Limit disk reads and writes (bytes per second)"),
+    key(GROUP_EFFECTS, "disk-iops", "COUNT", "Limit disk reads and writes (operations per second)"),
+    key(GROUP_EFFECTS, "cpu", "COUNT", "Load the CPUs with this number of busy threads"),
+    key(GROUP_EFFECTS, "memory", "SIZE", "Consume a fixed amount of memory, or up to a percentage of the container's limit"),
+    key(GROUP_EFFECTS, "clock", "OFFSET", "Skew the wall clock (e.g. +2h or -30s)"),
+    key(GROUP_EFFECTS, "pause", "", "Suspend all processes"),
+    key(GROUP_EFFECTS, "kill", "SIGNAL", "Send a signal to the main process once per round (e.g. KILL or TERM)"),
+    key(GROUP_EFFECTS, "node-down", "", "Isolate a node from all other nodes and kill its tasks"),
+    key(GROUP_DETAILS, "jitter", "TIME", "Maximum random variation in latency"),
+    key(GROUP_DETAILS, "peer", "TERM", "Only affect traffic to or from this peer: a target selector or address=IP[/PREFIX]; may be repeated"),
+    key(GROUP_DETAILS, "port", "PORT", "Only affect TCP and UDP traffic to or from this port; may be repeated"),
+    key(GROUP_DETAILS, "direction", "DIRECTION", "Traffic direction for loss, bandwidth and cut: in, out or both [default: in for loss, otherwise both]"),
+    key(GROUP_DETAILS, "dns-name", "NAME", "Only affect DNS responses for this name or *.DOMAIN; may be repeated"),
+    key(GROUP_SCHEDULE, "for", "TIME", "Duration of each round"),
+    key(GROUP_SCHEDULE, "every", "TIME", "Interval between the starts of rounds [default: a single round]"),
+    key(GROUP_SCHEDULE, "duration", "TIME", "Total duration of the fault [default: one round]"),
+    key(GROUP_SCHEDULE, "after", "TIME", "Monitoring period before the first round"),
+    key(GROUP_MONITORING, "probe", "URL [HOST]", "Poll this http:// URL ten times per second, with an optional Host header; may be repeated"),
+    key(GROUP_MONITORING, "max-failed", "PERCENT", "Maximum acceptable percentage of failed requests during rounds"),
+    key(GROUP_MONITORING, "max-answer-time", "TIME", "Maximum acceptable probe response time"),
+    key(GROUP_MONITORING, "recovery", "TIME", "Monitoring period after the fault, within which all tasks must recover"),
 ];
 
-/// Why settings are no fault.
+/// The error returned for invalid fault settings.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{key}: {reason}")]
 pub struct InvalidFault {
-    /// The setting.
+    /// Name of the invalid setting.
     pub key: String,
-    /// What is wrong with it.
+    /// Description of the problem.
     pub reason: String,
 }
 
 impl InvalidFault {
-    /// The refusal of one setting.
+    /// Creates an error for the setting `key`.
     pub fn new(key: &str, reason: impl Display) -> Self {
         Self { key: key.to_owned(), reason: reason.to_string() }
     }
 }
 
-/// Why the value of a setting does not parse.
+/// The error returned when a setting's value cannot be parsed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InvalidValue {
     #[error(transparent)]
@@ -100,39 +100,41 @@ pub(super) enum InvalidValue {
     Size(#[from] InvalidSize),
     #[error(transparent)]
     Subnet(#[from] InvalidSubnet),
-    #[error("{0:?} is neither true nor false")]
+    #[error("invalid boolean {0:?}: expected true or false")]
     Boolean(String),
-    #[error("{0} is more than seven days")]
+    #[error("{0} exceeds the maximum of seven days")]
     TooLong(String),
-    #[error("{0} is less than 1k")]
+    #[error("{0} is below the minimum of 1k")]
     TooSmall(String),
-    #[error("{text:?} is no number from 1 to {most}")]
+    #[error("{text:?} is not a number from 1 to {most}")]
     Count { text: String, most: u64 },
-    #[error("{0:?} is no percentage from 0% to 100%, such as 5%")]
+    #[error("invalid percentage {0:?}: expected 0% to 100%, such as 5%")]
     Percentage(String),
     #[error("expected a number, a percentage or all, not {0:?}")]
     Limit(String),
-    #[error("{0:?} is no absolute path")]
+    #[error("{0:?} is not an absolute path")]
     Path(String),
-    #[error("{0:?} is no port")]
+    #[error("{0:?} is not a valid port")]
     Port(String),
     #[error("expected nxdomain, servfail, timeout or an address, not {0:?}")]
     DnsAnswer(String),
     #[error("{0:?} is neither a name nor *.DOMAIN")]
     DnsName(String),
-    #[error("{0} must be whole seconds, from one second to fifty years")]
+    #[error("invalid offset {0}: expected a whole number of seconds, from 1 second to 50 years")]
     ClockOffset(String),
     #[error("expected one of {}, not {text:?}", .known.join(", "))]
     Signal { text: String, known: &'static [&'static str] },
-    #[error("expected http://HOST[:PORT][/PATH], and perhaps a host name after a space, not {0:?}")]
+    #[error("expected http://HOST[:PORT][/PATH], optionally followed by a space and a hostname, not {0:?}")]
     Probe(String),
     #[error(
-        "{0:?} is no term: expected service=NAME, container=NAME, label=KEY[=VALUE], node=NAME or node.label=KEY[=VALUE]"
+        "invalid selector {0:?}: expected service=NAME, container=NAME, label=KEY[=VALUE], node=NAME or \
+         node.label=KEY[=VALUE]"
     )]
     Term(String),
 }
 
-/// The values of each setting. In JSON a single value needs no list, and a number or `true` no quotes.
+/// Fault settings, as a map from name to values. In JSON, a single value may be given without a list, and
+/// numbers and booleans may be unquoted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "FaultSettings")]
 pub struct Settings(pub BTreeMap<String, Vec<String>>);
@@ -150,7 +152,7 @@ impl<'de> Deserialize<'de> for Settings {
                 one => text(one).map(|one| vec![one]),
             };
             let odd =
-                || serde::de::Error::custom(format!("{key}: expected a text, a number, or a list of them"));
+                || serde::de::Error::custom(format!("{key}: expected a string, a number, or a list of them"));
             let values = values.ok_or_else(odd)?;
             Ok((key, values))
         };
@@ -158,15 +160,13 @@ impl<'de> Deserialize<'de> for Settings {
     }
 }
 
-/// Settings that are being read. Each is taken once, so those that remain have no meaning in this fault.
+/// A reader that consumes each setting as it is parsed. Leftover settings do not apply to the fault's effect.
 pub(super) struct Reader(BTreeMap<String, Vec<String>>);
 
 impl Reader {
     pub fn new(settings: &Settings) -> Result<Self, InvalidFault> {
         match settings.0.keys().find(|name| KEYS.iter().all(|key| key.name != *name)) {
-            Some(name) => {
-                Err(InvalidFault::new(name, "there is no such setting; see `gantry fault create --help`"))
-            }
+            Some(name) => Err(InvalidFault::new(name, "unknown setting; see `gantry fault create --help`")),
             None => Ok(Self(settings.0.clone())),
         }
     }
@@ -187,7 +187,7 @@ impl Reader {
     ) -> Result<Option<T>, InvalidFault> {
         let mut all = self.list(key, parse)?;
         if all.len() > 1 {
-            return Err(InvalidFault::new(key, "it takes one value"));
+            return Err(InvalidFault::new(key, "accepts only one value"));
         }
         Ok(all.pop())
     }
@@ -204,7 +204,7 @@ impl Reader {
         })
     }
 
-    /// A percentage, as a part of one.
+    /// Reads a percentage as a fraction between 0 and 1.
     pub fn share(&mut self, key: &str) -> Result<Option<f64>, InvalidFault> {
         self.one(key, share)
     }
@@ -216,23 +216,23 @@ impl Reader {
         })
     }
 
-    /// Refuses what nobody has taken.
+    /// Rejects any setting that has not been consumed.
     pub fn finish(&self, effect: &impl Display) -> Result<(), InvalidFault> {
         match self.0.keys().next() {
-            Some(key) => Err(InvalidFault::new(key, format!("it has no meaning for {effect}"))),
+            Some(key) => Err(InvalidFault::new(key, format!("does not apply to {effect}"))),
             None => Ok(()),
         }
     }
 }
 
-/// Parses `12.5%` into a part of one.
+/// Parses a percentage such as `12.5%` into a fraction.
 pub(super) fn share(text: &str) -> Result<f64, InvalidValue> {
     let percent = text.strip_suffix('%').and_then(|number| number.trim_end().parse::<f64>().ok());
     let percent = percent.filter(|percent| (0.0..=100.0).contains(percent));
     percent.map(|percent| percent / 100.0).ok_or_else(|| InvalidValue::Percentage(text.to_owned()))
 }
 
-/// Prints a part of one as a percentage.
+/// Formats a fraction as a percentage.
 pub(super) fn percent(share: f64) -> String {
     format!("{}%", (share * 1e6).round() / 1e4)
 }

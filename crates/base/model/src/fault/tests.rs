@@ -1,9 +1,9 @@
-//! Settings of faults, good and bad.
+//! Tests for parsing valid and invalid fault settings.
 
 use super::*;
 use std::time::Duration;
 
-/// The policy of `key value; key value`.
+/// Parses a policy written as `key value; key value`.
 fn policy(text: &str) -> Result<Policy, String> {
     let mut settings = Settings::default();
     for setting in text.split("; ") {
@@ -26,28 +26,28 @@ fn each_effect_is_printed_as_it_is_written() {
 #[test]
 fn what_is_no_fault_is_refused_with_its_key() {
     for (text, error) in [
-        ("target service=a; for 1s", "effect: there is none"),
-        ("target service=a; for 1s; cut; pause", "effect: a fault has one, not cut and pause"),
-        ("target service=a; cut", "for: a fault needs an end"),
-        ("target service=a; cut; for 1s; every 1m", "duration: a fault needs an end"),
-        ("target service=a; cut; for 2m; every 1m; duration 1h", "every: it is less"),
-        ("target service=a; cut; for 200h", "for: 200h is more than seven days"),
-        ("cut; for 1s", "target: there is none"),
-        ("target web; cut; for 1s", "target: \"web\" is no term"),
-        ("target address=10.0.0.1; cut; for 1s", "target: only a peer"),
-        ("target node=n; pause; for 1s", "target: a node can't have pause"),
-        ("target service=a; node-down; for 1s", "target: node-down takes only"),
-        ("target node=n; cut; peer service=a; for 1s", "peer: the peers of a node"),
-        ("target service=a; pause; for 1s; jitter 1ms", "jitter: it has no meaning for pause"),
-        ("target service=a; latency 1s; for 1s; direction out", "direction: it has no meaning"),
-        ("target service=a; latency 1ms; jitter 2ms; for 1s", "jitter: it is more"),
-        ("target service=a; loss 10; for 1s", "loss: \"10\" is no percentage"),
-        ("target service=a; loss NaN%; for 1s", "loss: \"NaN%\" is no percentage"),
+        ("target service=a; for 1s", "effect: an effect is required"),
+        ("target service=a; for 1s; cut; pause", "effect: cannot combine cut and pause"),
+        ("target service=a; cut", "for: a duration is required"),
+        ("target service=a; cut; for 1s; every 1m", "duration: a total duration is required"),
+        ("target service=a; cut; for 2m; every 1m; duration 1h", "every: must not be shorter"),
+        ("target service=a; cut; for 200h", "for: 200h exceeds the maximum of seven days"),
+        ("cut; for 1s", "target: a target is required"),
+        ("target web; cut; for 1s", "target: invalid selector \"web\""),
+        ("target address=10.0.0.1; cut; for 1s", "target: address selectors are only valid for peers"),
+        ("target node=n; pause; for 1s", "target: cannot apply pause to a node"),
+        ("target service=a; node-down; for 1s", "target: node-down accepts only"),
+        ("target node=n; cut; peer service=a; for 1s", "peer: must select nodes or addresses"),
+        ("target service=a; pause; for 1s; jitter 1ms", "jitter: does not apply to pause"),
+        ("target service=a; latency 1s; for 1s; direction out", "direction: does not apply"),
+        ("target service=a; latency 1ms; jitter 2ms; for 1s", "jitter: must not exceed"),
+        ("target service=a; loss 10; for 1s", "loss: invalid percentage \"10\""),
+        ("target service=a; loss NaN%; for 1s", "loss: invalid percentage \"NaN%\""),
         ("target service=a; kill STOP; for 1s", "kill: expected one of"),
-        ("target service=a; cut; for 1s; max 0%", "max: nobody"),
-        ("target service=a; cut; for 1s; for 2s", "for: it takes one value"),
+        ("target service=a; cut; for 1s; max 0%", "max: must be greater than zero"),
+        ("target service=a; cut; for 1s; for 2s", "for: accepts only one value"),
         ("target service=a; cut; for 1s; probe https://a", "probe: expected http://"),
-        ("target service=a; cut; fr 1s", "fr: there is no such setting"),
+        ("target service=a; cut; fr 1s", "fr: unknown setting"),
     ] {
         let said = policy(text).unwrap_err();
         assert!(said.starts_with(error), "{text}: {said}");

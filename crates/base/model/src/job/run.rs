@@ -1,7 +1,7 @@
-//! A run of a job, and what has happened in it.
+//! Job runs, shards and attempts.
 //!
 //! ```text
-//! blocked ─► waiting ─► running ─► succeeded | failed | missed (no node had room)
+//! blocked ─► waiting ─► running ─► succeeded | failed | missed (no node had capacity)
 //!    │          │          └─► stopping ─► stopped
 //!    └► skipped └► missed
 //! ```
@@ -15,24 +15,25 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The id of a run: that of its job, a dot, and its number. Two leaders that make the same run give it the same id.
+/// A run ID of the form `JOB_ID.NUMBER`. It is deterministic, so two leaders that create the same run assign
+/// the same ID.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct RunId(String);
 
 impl RunId {
-    /// The id of a job's run.
+    /// Creates the ID of run `number` of `job`.
     pub fn new(job: &ServiceId, number: u64) -> Self {
         Self(format!("{job}.{number}"))
     }
 
-    /// Reads an id.
+    /// Parses `JOB_ID.NUMBER`.
     pub fn parse(text: &str) -> Option<Self> {
         let (job, number) = text.split_once('.')?;
         Some(Self::new(&ServiceId::parse(job).ok()?, number.parse().ok()?))
     }
 
-    /// The id as a text.
+    /// Returns the ID as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -45,126 +46,128 @@ impl fmt::Display for RunId {
 }
 
 string_enum! {
-    /// How far a run is.
+    /// The state of a run.
     #[derive(Default)]
     RunState, "run state":
-    /// Some of the jobs that it follows have not ended yet.
+    /// Waiting for upstream jobs to finish.
     Blocked = "blocked",
-    /// It waits for earlier runs of its job.
+    /// Queued behind earlier runs of the same job.
     #[default]
     Waiting = "waiting",
-    /// Its shards run, or wait for a node.
+    /// Shards are running or waiting for a node.
     Running = "running",
-    /// Its tasks were told to stop.
+    /// The run's tasks are shutting down.
     Stopping = "stopping",
     /// All shards have succeeded.
     Succeeded = "succeeded",
-    /// A shard has failed for good.
+    /// A shard failed and will not be retried.
     Failed = "failed",
-    /// Somebody has stopped it, or a newer run has replaced it.
+    /// Stopped by a user or replaced by a newer run.
     Stopped = "stopped",
-    /// It was left out, as the job asks.
+    /// Skipped according to the job's settings.
     Skipped = "skipped",
-    /// It could not start in time.
+    /// The run could not start before its deadline.
     Missed = "missed",
 }
 
 impl RunState {
-    /// Whether the run is over.
+    /// Returns whether the state is terminal.
     pub fn has_ended(self) -> bool {
         self >= Self::Succeeded
     }
 
-    /// Whether the run is over, and its work is not done although the job asks for it.
+    /// Returns whether the run failed or was missed.
     pub fn is_failure(self) -> bool {
         matches!(self, Self::Failed | Self::Missed)
     }
 }
 
 string_enum! {
-    /// Why there is a run.
+    /// The trigger that created a run.
     #[derive(Default)]
     Cause, "cause":
-    /// Its time has come.
+    /// The job's schedule.
     #[default]
     Schedule = "schedule",
-    /// Runs of other jobs have ended.
+    /// The completion of upstream runs.
     Dependency = "dependency",
-    /// Somebody asked for it.
+    /// A manual request.
     Request = "request",
 }
 
-/// A run. Its times are those of the managers' clock.
+/// One execution of a job. Timestamps use the managers' clock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Run {
-    /// Id.
+    /// Run ID.
     #[serde(rename = "ID")]
     pub id: RunId,
-    /// Version.
+    /// Object version for optimistic concurrency control.
     pub version: Version,
-    /// Id of the job's service.
+    /// ID of the job's service.
     #[serde(rename = "JobID")]
     pub job_id: ServiceId,
-    /// Its name.
+    /// Job name.
     pub job: String,
-    /// Runs of a job are counted from 1.
+    /// Sequence number within the job, starting at 1.
     pub number: u64,
-    /// Why there is this run.
+    /// Trigger that created the run.
     pub cause: Cause,
-    /// The run with which its graph began, which may be this one. `None`: no other job follows.
+    /// Root run of the dependency graph, possibly this run. If unset, the run does not trigger dependent
+    /// jobs.
     pub origin: Option<RunId>,
-    /// The time that it stands for. All runs of a graph have that of the first.
+    /// Nominal scheduled time. All runs in a dependency graph share the root run's value.
     #[schemars(with = "crate::time::Time")]
     pub due: Timestamp,
-    /// When it could have started. The deadline counts from here.
+    /// Time at which the run became eligible to start. The deadline is measured from this time.
     #[schemars(with = "crate::time::Time")]
     pub ready_at: Timestamp,
-    /// When its turn came.
+    /// Time at which the run left the queue.
     #[schemars(with = "Option<crate::time::Time>")]
     pub started_at: Option<Timestamp>,
-    /// When it ended.
+    /// Time at which the run finished.
     #[schemars(with = "Option<crate::time::Time>")]
     pub ended_at: Option<Timestamp>,
-    /// How far it is.
+    /// Current state.
     pub state: RunState,
-    /// Why it has not succeeded, or what it waits for.
+    /// Reason the run is waiting or did not succeed.
     pub reason: String,
-    /// The runs of other jobs that it follows.
+    /// Upstream runs that this run depends on.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<UpstreamRun>,
-    /// Its shards. They are dealt when its turn comes.
+    /// Shards, which are assigned when the run starts.
     pub shards: Vec<Shard>,
-    /// How many tasks were made for it. So each new task changes the run's version, and a plan that is repeated is refused.
+    /// Number of tasks created for the run. Counting them changes the run's version with each new task, so a
+    /// replayed plan is rejected.
     pub tasks: u64,
-    /// Whether the job's web hook has yet to be told.
+    /// Whether a webhook notification is pending.
     #[serde(rename = "Untold", skip_serializing_if = "std::ops::Not::not")]
     pub unnotified: bool,
 }
 
 impl Run {
-    /// The attempts at all shards.
+    /// Iterates over the attempts of all shards.
     pub fn attempts(&self) -> impl Iterator<Item = &Attempt> {
         self.shards.iter().flat_map(|shard| &shard.attempts)
     }
 }
 
-/// The end of another job's run, for which a run has waited.
+/// The outcome of an upstream job's run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct UpstreamRun {
-    /// The name of the other job.
+    /// Name of the upstream job.
     pub job: String,
-    /// The number of its run.
+    /// Number of the upstream run.
     pub run: u64,
-    /// The origin of that run.
+    /// Root run of the upstream run's dependency graph.
     pub origin: RunId,
-    /// How it has ended.
+    /// Final state of the upstream run.
     pub state: RunState,
 }
 
 impl UpstreamRun {
-    /// Whether the other run has ended as asked.
+    /// Returns whether the outcome satisfies `condition`.
     pub fn meets(&self, condition: Condition) -> bool {
         match condition {
             Condition::Success => self.state == RunState::Succeeded,
@@ -178,27 +181,28 @@ impl UpstreamRun {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Shard {
-    /// Its name: the user's, the host name of its node, or its number.
+    /// Shard name: a user-defined name, the node's hostname, or the shard index.
     pub name: String,
-    /// A text for the program.
+    /// Opaque value passed to the job's process.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub parameter: String,
-    /// Its node, if the job runs on each node.
+    /// Node to which the shard is pinned, if the job runs on every node.
     #[serde(rename = "NodeID", skip_serializing_if = "NodeId::is_empty")]
     pub node_id: NodeId,
-    /// The run in which it has succeeded already, if this run repeats what has failed.
+    /// Number of the earlier run in which the shard succeeded, if this run retries only failed shards.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub done_in: Option<u64>,
-    /// Why its present attempt has failed, while its task is being stopped.
+    /// Failure reason of the current attempt, kept while its task is being stopped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verdict: Option<String>,
-    /// The attempts, the oldest first. The store has those that have ended; clients also get the present one.
+    /// Attempts, oldest first. Only finished attempts are stored, but API responses also include the current
+    /// one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub attempts: Vec<Attempt>,
 }
 
 impl Shard {
-    /// Whether its work is done.
+    /// Returns whether the shard succeeded in this run or an earlier one.
     pub fn has_succeeded(&self) -> bool {
         self.done_in.is_some()
             || self.attempts.last().is_some_and(|last| last.state == AttemptState::Succeeded)
@@ -206,45 +210,45 @@ impl Shard {
 }
 
 string_enum! {
-    /// How far an attempt is.
+    /// The state of an attempt.
     #[derive(Default)]
     AttemptState, "attempt state":
-    /// It waits for a node, an image or its container.
+    /// Waiting for a node, an image or a container.
     #[default]
     Pending = "pending",
-    /// Its program runs.
+    /// The process is running.
     Running = "running",
-    /// Its program has ended without an error.
+    /// The process exited successfully.
     Succeeded = "succeeded",
-    /// Its program has failed, has taken too long, or could not be started.
+    /// The process failed, timed out or could not be started.
     Failed = "failed",
-    /// It had to stop, or its node was lost. That uses up no retry.
+    /// The task was stopped or its node was lost. This does not count against the retry limit.
     Interrupted = "interrupted",
 }
 
-/// One task's try at a shard.
+/// One task's attempt to run a shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Attempt {
-    /// Id of the task.
+    /// Task ID.
     #[serde(rename = "TaskID")]
     pub task_id: TaskId,
-    /// Id of its node; empty if it never got one.
+    /// Node ID; empty if the task was never scheduled.
     #[serde(rename = "NodeID")]
     pub node_id: NodeId,
-    /// Host name of that node.
+    /// Node hostname.
     pub node: String,
-    /// How far it is.
+    /// Current state.
     pub state: AttemptState,
-    /// When the managers learned that it runs.
+    /// Time at which the managers learned that the attempt had started.
     #[schemars(with = "Option<crate::time::Time>")]
     pub started_at: Option<Timestamp>,
-    /// When they learned of its end.
+    /// Time at which the managers learned that the attempt had finished.
     #[schemars(with = "Option<crate::time::Time>")]
     pub ended_at: Option<Timestamp>,
-    /// The exit code of its program.
+    /// Exit code of the process.
     pub exit_code: Option<i64>,
-    /// Why it has not succeeded, or what it waits for.
+    /// Reason the attempt is waiting or did not succeed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }

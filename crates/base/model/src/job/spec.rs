@@ -1,4 +1,4 @@
-//! The settings of a job, read from the labels of its service.
+//! Job settings, parsed from service labels.
 
 use super::{PREFIX, Shard};
 use crate::duration;
@@ -14,132 +14,133 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// A run is one object of the store, and is written whenever a shard ends.
+/// Maximum number of shards per run. A run is a single store object that is rewritten whenever a shard
+/// finishes.
 pub const MAX_SHARDS: usize = 1000;
-/// The longest value of a label, in bytes.
+/// Maximum length of a label value, in bytes.
 const MAX_LABEL_LEN: usize = 64 << 10;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// The longest duration of a setting. So sums of times stay inside the calendar.
+/// Maximum value of a duration setting, which keeps timestamp arithmetic from overflowing.
 const MAX_DURATION: Duration = DAY.saturating_mul(3650);
-/// The deadline of a job that drops missed runs. An election takes less.
+/// Default deadline for jobs that drop missed runs. It is long enough to cover a leader election.
 const DROP_MISSED_DEADLINE: Duration = Duration::from_secs(10);
 const SETTING_NAMES: &str = "schedule, zone, after, overlap, missed, deadline, retries, backoff, timeout, priority, shards, \
                      parallel, failover, resident, keep, keep-for, webhook";
 
 string_enum! {
-    /// What happens to a run while an earlier one is open.
+    /// The policy for a run that is due while an earlier run is unfinished.
     Overlap, "overlap":
-    /// It runs beside it.
+    /// Run both concurrently.
     Allow = "allow",
-    /// It is left out.
+    /// Skip the new run.
     Skip = "skip",
-    /// It waits.
+    /// Queue the new run.
     Queue = "queue",
-    /// The earlier one is stopped first.
+    /// Stop the earlier run, then start the new one.
     Replace = "replace",
 }
 
 string_enum! {
-    /// Which runs are made up for if their time has passed without a leader.
+    /// The catch-up policy for runs that were due while the cluster had no leader.
     Missed, "choice":
-    /// Each one within the deadline.
+    /// Start every missed run that is still within its deadline.
     All = "all",
-    /// The last one, if it is within the deadline.
+    /// Start only the latest missed run, if it is still within its deadline.
     Last = "last",
-    /// None: the deadline is a few seconds.
+    /// Drop missed runs by using a deadline of a few seconds.
     Drop = "drop",
 }
 
 string_enum! {
-    /// After which ends of another job's run a job runs.
+    /// The upstream outcome that triggers a dependent job.
     Condition, "condition":
-    /// It has succeeded.
+    /// The upstream run succeeded.
     Success = "success",
-    /// It has failed, or was missed.
+    /// The upstream run failed or was missed.
     Failure = "failure",
-    /// After any.
+    /// The upstream run finished with any outcome.
     Always = "always",
 }
 
-/// Another job that a job follows.
+/// A dependency on another job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 #[schemars(rename = "JobDependency")]
 pub struct Dependency {
-    /// Its name.
+    /// Name of the upstream job.
     pub job: String,
-    /// How its run must end.
+    /// Required outcome of the upstream run.
     pub on: Condition,
 }
 
-/// How a warm container is told to run.
+/// The mechanism that triggers a run in a warm container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase", rename_all_fields = "PascalCase")]
 pub enum ResidentTrigger {
-    /// By a line on its standard input.
+    /// A line written to the container's stdin.
     Stdin,
-    /// By a POST.
+    /// An HTTP POST request.
     Http {
         /// The port in the container.
         port: u16,
-        /// The path, with a query if it has one.
+        /// Request path, with an optional query string.
         path: String,
     },
 }
 
-/// The settings of a job. In JSON, durations are texts such as `1m30s`.
+/// Job settings. In JSON, durations are strings such as `1m30s`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct JobSpec {
-    /// Its times, with `;` between them; may be empty.
+    /// Schedule expressions separated by `;`. Empty if the job has no schedule.
     pub schedule: String,
-    /// The time zone of those that name none.
+    /// Time zone for schedule expressions that do not specify one.
     pub zone: String,
-    /// It runs when each of these has ended a run.
+    /// Upstream jobs. This job runs once each of them has finished a run.
     pub after: Vec<Dependency>,
-    /// What happens to a run while an earlier one is open.
+    /// Policy for a run that is due while an earlier run is unfinished.
     pub overlap: Overlap,
-    /// Which runs are made up for.
+    /// Catch-up policy for missed runs.
     pub missed: Missed,
-    /// How late a run may start.
+    /// Maximum delay after which a run may still start.
     #[serde(with = "duration::text")]
     #[schemars(with = "String")]
     pub deadline: Duration,
-    /// How often a shard is tried again after a failure.
+    /// Maximum number of retries for a failed shard.
     pub retries: usize,
-    /// The pause before the first retry. Each later one is twice as long.
+    /// Delay before the first retry. It doubles with each further retry.
     #[serde(with = "duration::text")]
     #[schemars(with = "String")]
     pub backoff: Duration,
-    /// How long an attempt may run; zero means no limit.
+    /// Timeout per attempt; zero means no limit.
     #[serde(with = "duration::text")]
     #[schemars(with = "String")]
     pub timeout: Duration,
-    /// A job takes the room of those with a lower number.
+    /// Scheduling priority. A job can preempt jobs with a lower priority.
     pub priority: i32,
-    /// The shards of a run. Empty if there is one for each node, or if the service is stopped.
+    /// Shards of each run. Empty if the job has one shard per node or the service is stopped.
     pub shards: Vec<Shard>,
     /// Whether a run has a shard for each node.
     pub each_node: bool,
-    /// How many shards of a run may run at a time; 0 means all.
+    /// Maximum number of concurrent shards per run; 0 means unlimited.
     pub parallel: usize,
-    /// Whether a shard that was interrupted starts again.
+    /// Whether interrupted shards are restarted.
     pub failover: bool,
-    /// Whether a shard starts again only when its last attempt has certainly ended.
+    /// Whether a shard restarts only after its previous attempt is confirmed to have stopped.
     pub singleton: bool,
-    /// How its warm containers are told to run; `None` if each attempt has a container of its own.
+    /// Trigger mechanism for warm containers. Unset if each attempt runs in its own container.
     pub resident: Option<ResidentTrigger>,
-    /// How many runs the history keeps.
+    /// Number of runs to retain in the history.
     pub keep: usize,
-    /// For how long it keeps them.
+    /// Retention period for the run history.
     #[serde(with = "duration::text")]
     #[schemars(with = "String")]
     pub keep_for: Duration,
-    /// The address that is told about failures; may be empty.
+    /// URL to notify of failures; empty if there is none.
     pub webhook: String,
 }
 
-/// Why a service is not a valid job.
+/// The error returned when a service is not a valid job.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidJob {
     /// A label is invalid.
@@ -147,25 +148,25 @@ pub enum InvalidJob {
     Label {
         /// The key of the label.
         key: String,
-        /// What is wrong with it.
+        /// The reason the label was rejected.
         reason: InvalidSetting,
     },
     /// A global job has a list of shards.
-    #[error("label {PREFIX}shards: a job on each node has one shard for each node")]
+    #[error("label {PREFIX}shards: not allowed for a global job, which has one shard per node")]
     GlobalWithShards,
     /// The number of replicas is not a valid number of shards.
-    #[error("replicas of a job: {0}")]
+    #[error("invalid replica count for a job: {0}")]
     Replicas(InvalidSetting),
 }
 
-/// Why a setting of a job is invalid.
+/// The error returned for an invalid job setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSetting {
-    /// No setting has the name.
-    #[error("there is no such setting, only {SETTING_NAMES}")]
+    /// The setting name is unknown.
+    #[error("unknown setting: expected one of {SETTING_NAMES}")]
     Unknown,
     /// The value is too long, or contains a NUL byte.
-    #[error("expected at most {MAX_LABEL_LEN} bytes, none of them zero")]
+    #[error("expected at most {MAX_LABEL_LEN} bytes and no NUL bytes")]
     Bytes,
     /// The value is not one of the setting's keywords.
     #[error(transparent)]
@@ -174,45 +175,53 @@ pub enum InvalidSetting {
     #[error("{0:?} is neither true nor false")]
     Boolean(String),
     /// The value is not a number in the allowed range.
-    #[error("{text:?} is no number from {least} to {most}")]
+    #[error("{text:?} is not a number from {least} to {most}")]
     Number {
-        /// The value.
+        /// The rejected value.
         text: String,
-        /// The minimum.
+        /// The minimum allowed value.
         least: String,
-        /// The maximum.
+        /// The maximum allowed value.
         most: String,
     },
     /// The value is not a duration in the allowed range.
     #[error(
-        "{text:?} is no duration with a unit, such as 90s, 1h30m or 7d, from {} to ten years",
+        "invalid duration {text:?}: expected a value with a unit, such as 90s, 1h30m or 7d, between {} and \
+         ten years",
         duration::format(*least)
     )]
     Duration {
-        /// The value.
+        /// The rejected value.
         text: String,
-        /// The minimum.
+        /// The minimum allowed value.
         least: Duration,
     },
-    /// This name in a list is invalid.
-    #[error("{0:?} is no name of letters, digits, '-', '_' and '.'")]
+    /// A list contains this invalid name.
+    #[error("invalid name {0:?}: expected 1 to 63 letters, digits, '-', '_' or '.'")]
     Name(String),
     /// This name occurs twice in a list.
-    #[error("{0} is named twice")]
+    #[error("{0} is listed twice")]
     DuplicateName(String),
     /// A list is too long.
     #[error("expected at most {MAX_SHARDS} names")]
     TooManyNames,
     /// This value is not a [`ResidentTrigger`].
-    #[error("{0:?} is neither stdin nor a port with a path, such as http:8080/run")]
+    #[error("invalid trigger {0:?}: expected stdin or an HTTP port and path, such as http:8080/run")]
     Trigger(String),
-    /// The value is not an HTTP URL. It is left out, because the URL of a webhook often contains a token.
-    #[error("expected an address that begins with http:// or https://")]
+    /// The value is not an HTTP URL. The error omits the value because webhook URLs often contain tokens.
+    #[error("expected a URL that starts with http:// or https://")]
     Url,
 }
 
 impl JobSpec {
-    /// Reads the labels; `None` if the service is no job. The times and the zone are the planner's to read.
+    /// Parses job settings from a service's labels. Returns `None` if the service is not a job.
+    ///
+    /// The schedule and time zone are left for the planner to parse.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a job label is unknown or invalid, a global job lists shards, or the replica count would
+    /// yield more than [`MAX_SHARDS`] shards.
     pub fn from_service(service: &ServiceSpec) -> Result<Option<Self>, InvalidJob> {
         if !super::is_job(service) {
             return Ok(None);
@@ -254,7 +263,7 @@ impl JobSpec {
         Ok(Some(spec))
     }
 
-    /// Whether the service is stopped ([`ServiceSpec::is_stopped`]), so that nothing runs.
+    /// Returns whether the job's service is stopped ([`ServiceSpec::is_stopped`]).
     pub fn is_stopped(&self) -> bool {
         self.shards.is_empty() && !self.each_node
     }
@@ -286,7 +295,7 @@ impl JobSpec {
         Ok(())
     }
 
-    /// Without the label for shards, a run has one for each replica.
+    /// Applies defaults from the service mode. Without a `shards` label, a run has one shard per replica.
     fn follow(&mut self, mode: ServiceMode) -> Result<(), InvalidJob> {
         let replicas = match mode {
             ServiceMode::Replicated { replicas } => replicas,
@@ -326,7 +335,7 @@ fn number<T: FromStr + PartialOrd + Display>(
     })
 }
 
-/// One of Go's durations, or a number of days.
+/// Parses a Go duration or a number of days, such as `7d`.
 fn span(text: &str, least: Duration) -> Result<Duration, InvalidSetting> {
     let days = text.strip_suffix('d').and_then(|days| DAY.checked_mul(days.parse().ok()?));
     let read =
@@ -338,7 +347,7 @@ fn is_name(text: &str) -> bool {
     (1..=63).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
 }
 
-/// Reads `NAME` or `NAME<mark>TEXT`, with commas between them.
+/// Parses a comma-separated list of `NAME` or `NAME<mark>TEXT` entries.
 fn named(text: &str, mark: char) -> Result<Vec<(&str, Option<&str>)>, InvalidSetting> {
     let (mut seen, mut all) = (BTreeSet::new(), Vec::new());
     for part in text.split(',').map(str::trim) {
@@ -354,7 +363,7 @@ fn named(text: &str, mark: char) -> Result<Vec<(&str, Option<&str>)>, InvalidSet
     if all.len() > MAX_SHARDS { Err(InvalidSetting::TooManyNames) } else { Ok(all) }
 }
 
-/// `import,check:always`.
+/// Parses a dependency list such as `import,check:always`.
 fn dependencies(text: &str) -> Result<Vec<Dependency>, InvalidSetting> {
     let one = |(job, on): (&str, Option<&str>)| {
         Ok(Dependency { job: job.to_owned(), on: on.map_or(Ok(Condition::Success), str::parse)? })
@@ -362,7 +371,7 @@ fn dependencies(text: &str) -> Result<Vec<Dependency>, InvalidSetting> {
     named(text, ':')?.into_iter().map(one).collect()
 }
 
-/// `16`, or `north=db1,south=db2`.
+/// Parses a shard count (`16`) or a shard list (`north=db1,south=db2`).
 fn shards(text: &str) -> Result<Vec<Shard>, InvalidSetting> {
     let shard = |name: &str, parameter: Option<&str>| Shard {
         name: name.to_owned(),
@@ -375,7 +384,7 @@ fn shards(text: &str) -> Result<Vec<Shard>, InvalidSetting> {
     Ok(named(text, '=')?.into_iter().map(|(name, parameter)| shard(name, parameter)).collect())
 }
 
-/// `stdin`, or `http:8080/run`.
+/// Parses `stdin` or an HTTP trigger such as `http:8080/run`.
 fn resident(text: &str) -> Result<ResidentTrigger, InvalidSetting> {
     let http = || http_call(text).map(|(port, path)| ResidentTrigger::Http { port, path });
     let read = if text == "stdin" { Some(ResidentTrigger::Stdin) } else { http() };

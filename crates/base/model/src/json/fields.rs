@@ -1,4 +1,4 @@
-//! Finds out which keys a type reads, by letting it read. So a test can compare all of them with a list.
+//! Discovers a type's JSON fields by deserializing it, so that tests can compare them with an expected list.
 
 use super::Error;
 use serde::de::value::StrDeserializer;
@@ -6,11 +6,13 @@ use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess,
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// The keys of a type and of everything in it, in the form `Outer.Inner`. The keys of maps are `*`. The
-/// argument reads the type. A type that uses [`flatten_fields!`](crate::flatten_fields) has one such function for each part.
+/// Returns the paths of all fields that `read` deserializes, in the form `Outer.Inner`. Map keys appear as
+/// `*`.
+///
+/// For a type that uses [`flatten_fields!`](crate::flatten_fields), call this once for each flattened part.
 pub fn fields<T>(read: impl Fn(Fields) -> Result<T, Error>) -> Vec<String> {
     let source = Fields { path: String::new(), found: Rc::default(), refused: Rc::default() };
-    // A key that takes no empty value ends the reading. Then it begins again without that key.
+    // A field that rejects the zero value aborts deserialization, so retry without that field.
     loop {
         let before = source.refused.borrow().len();
         if read(source.clone()).is_ok() || source.refused.borrow().len() == before {
@@ -19,10 +21,10 @@ pub fn fields<T>(read: impl Fn(Fields) -> Result<T, Error>) -> Vec<String> {
     }
 }
 
-/// The name for the keys of a map.
+/// Placeholder for map keys.
 const ANY: [&str; 1] = ["*"];
 
-/// A source that has every requested key, with empty values.
+/// A deserializer that records every requested field and yields a zero value for it.
 #[derive(Debug, Clone)]
 pub struct Fields {
     path: String,
@@ -37,7 +39,7 @@ impl Fields {
         Self { path, ..self.clone() }
     }
 
-    /// Records a key that contains no others.
+    /// Records the current path as a leaf field.
     fn leaf(&self) {
         let mut found = self.found.borrow_mut();
         if !found.contains(&self.path) {
@@ -149,7 +151,7 @@ impl<'de> MapAccess<'de> for Keys {
         let (source, before) = (self.of.below(self.key), self.of.refused.borrow().len());
         seed.deserialize(source.clone()).map_err(|error| {
             let mut refused = source.refused.borrow_mut();
-            // Only the innermost key is left out.
+            // Skip only the innermost failing key.
             if refused.len() == before {
                 refused.push(source.path.clone());
             }

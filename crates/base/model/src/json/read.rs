@@ -8,7 +8,7 @@ use serde::de::{
 };
 use std::borrow::Cow;
 
-/// Reads a value for a type with a particular expectation. `null` gives the type's empty value.
+/// Generates deserializer methods that map `null` to the type's zero value.
 macro_rules! or_empty {
     ($($method:ident $visit:ident $empty:expr;)+) => {
         $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -53,7 +53,7 @@ impl<'de> Deserializer<'de> for &Value {
         visitor.visit_newtype_struct(self)
     }
 
-    /// For a list of fixed length, Go fills in missing items and drops additional ones.
+    /// Pads or truncates the input to `length`, as Go does for fixed-size arrays.
     fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
         let items: &[Value] = match self {
             Value::Null => &[],
@@ -76,7 +76,7 @@ impl<'de> Deserializer<'de> for &Value {
             Value::Object(entries) => {
                 visitor.visit_map(Fields { entries: by_field(entries, fields).into_iter(), value: None })
             }
-            // Derived visitors would read a list as the fields in their order.
+            // Derived visitors would otherwise accept an array as positional fields.
             Value::List(_) => Err(Error::invalid_type(Unexpected::Seq, &visitor)),
             _ => self.deserialize_any(visitor),
         }
@@ -106,7 +106,7 @@ impl<'de> Deserializer<'de> for &Value {
     }
 }
 
-/// Sorts an object's entries by the fields of a struct.
+/// Groups an object's entries by the struct field that they match.
 fn by_field<'v>(
     entries: &'v [(String, Value)],
     fields: &'static [&'static str],
@@ -158,7 +158,7 @@ impl<'de> SeqAccess<'de> for Items<'_> {
     }
 }
 
-/// The entries of a map. Their keys are data.
+/// Map entries, whose keys are passed through verbatim.
 struct Entries<'v> {
     entries: std::slice::Iter<'v, (String, Value)>,
     value: Option<&'v (String, Value)>,
@@ -173,12 +173,13 @@ impl<'de> MapAccess<'de> for Entries<'_> {
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
-        let (key, value) = self.value.take().ok_or_else(|| Error::custom("a value without its key"))?;
+        let (key, value) =
+            self.value.take().ok_or_else(|| Error::custom("value requested before its key"))?;
         seed.deserialize(value).map_err(|error| error.within(key))
     }
 }
 
-/// The fields of a struct, under their own names.
+/// Struct fields, keyed by their canonical names.
 struct Fields<'v> {
     entries: std::vec::IntoIter<(&'static str, Cow<'v, Value>)>,
     value: Option<(&'static str, Cow<'v, Value>)>,
@@ -193,7 +194,8 @@ impl<'de> MapAccess<'de> for Fields<'_> {
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
-        let (name, value) = self.value.take().ok_or_else(|| Error::custom("a value without its key"))?;
+        let (name, value) =
+            self.value.take().ok_or_else(|| Error::custom("value requested before its key"))?;
         seed.deserialize(&*value).map_err(|error| error.within(name))
     }
 }

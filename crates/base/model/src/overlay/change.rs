@@ -1,4 +1,5 @@
-//! The difference between two states of the cluster's networks. Its size does not depend on what has stayed the same.
+//! Incremental updates to the overlay network state. The size of a diff is independent of the unchanged
+//! state.
 
 use super::{
     IngressPort, IngressState, OverlayEndpoint, OverlayNetwork, OverlayState, ServiceVip, Transport,
@@ -12,23 +13,23 @@ use std::net::IpAddr;
 /// The difference between two states of the cluster's networks.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub enum OverlayChange {
-    /// Nothing.
+    /// No change.
     #[default]
     Same,
-    /// Everything is new.
+    /// A replacement for the entire state.
     Whole(Option<Box<OverlayState>>),
     /// Some networks, or the mesh, have changed.
     Parts {
-        /// Networks that have come, gone, or got other settings.
+        /// Networks that were added, removed or reconfigured.
         networks: ListChange<Shared<OverlayNetwork>>,
-        /// What has changed in the others.
+        /// Endpoint and service changes in the remaining networks.
         members: Vec<MembersChange>,
-        /// What has changed in the mesh.
+        /// Changes to the routing mesh.
         mesh: MeshChange,
     },
 }
 
-/// The changes in a network with unchanged settings.
+/// Endpoint and service changes in a network whose settings are unchanged.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MembersChange {
     network: NetworkId,
@@ -39,14 +40,14 @@ pub struct MembersChange {
 /// The changes in the mesh.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum MeshChange {
-    /// Its nodes have changed.
+    /// A replacement for the entire mesh, used when its nodes change.
     Whole(Option<Shared<IngressState>>),
-    /// Its ports may have changed.
+    /// Changes to published ports, if any.
     Ports(ListChange<IngressPort>),
 }
 
 impl OverlayChange {
-    /// The difference between two states, whose lists are sorted.
+    /// Computes the difference between two states. Their lists must be sorted.
     pub fn between(old: Option<&OverlayState>, new: Option<&OverlayState>) -> Self {
         if old == new {
             return Self::Same;
@@ -74,7 +75,7 @@ impl OverlayChange {
         Self::Parts { networks, members, mesh }
     }
 
-    /// Turns the old state into the new one.
+    /// Applies the diff to the old state, producing the new one.
     pub fn apply(self, overlay: &mut Option<OverlayState>) {
         match (self, overlay) {
             (Self::Same, _) => {}
@@ -111,7 +112,7 @@ impl MeshChange {
 }
 
 fn has_same_settings(a: &OverlayNetwork, b: &OverlayNetwork) -> bool {
-    // All fields are listed here, so that a new one cannot be forgotten.
+    // Destructure exhaustively so that adding a field causes a compile error here.
     let OverlayNetwork { id, name, vni, subnets, gateways, mtu, internal, endpoints: _, services: _ } = a;
     (id, name, vni, subnets, gateways, mtu, internal)
         == (&b.id, &b.name, &b.vni, &b.subnets, &b.gateways, &b.mtu, &b.internal)

@@ -1,4 +1,4 @@
-//! The container specification of a service's task.
+//! Container specs for service tasks.
 
 use super::{Hooks, HostOptions, PullPolicy};
 use crate::container::{Empty, HealthConfig, Mount, Ulimit};
@@ -9,8 +9,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The container of a task.
-// Large parts that few services have are boxed: a manager may hold a hundred thousand of these.
+/// The spec of a task's container.
+// Large, rarely used fields are boxed because a manager may hold 100,000 of these specs.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ContainerSpec {
@@ -19,31 +19,31 @@ pub struct ContainerSpec {
     /// Labels of the container.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Entrypoint.
+    /// Entrypoint, which overrides the image's.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
-    /// Arguments.
+    /// Arguments to the entrypoint.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub args: Vec<String>,
-    /// Host name, which may be a template.
+    /// Hostname, which may be a template.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub hostname: String,
-    /// Environment.
+    /// Environment variables as `KEY=value`.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
     /// Working directory.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub dir: String,
-    /// User.
+    /// User to run as.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub user: String,
-    /// Additional groups.
+    /// Supplementary groups.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
     /// Security options.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub privileges: Option<Box<Privileges>>,
-    /// Whether it gets a pseudo-terminal.
+    /// Whether to allocate a pseudo-terminal.
     #[serde(rename = "TTY", deserialize_with = "nullable", skip_serializing_if = "std::ops::Not::not")]
     pub tty: bool,
     /// Whether stdin stays open.
@@ -52,7 +52,7 @@ pub struct ContainerSpec {
     /// Whether the root file system is read-only.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
-    /// Mounts.
+    /// File systems to mount in the container.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub mounts: Vec<Mount>,
     /// Stop signal.
@@ -70,13 +70,13 @@ pub struct ContainerSpec {
     /// DNS settings.
     #[serde(rename = "DNSConfig", skip_serializing_if = "Option::is_none")]
     pub dns_config: Option<DnsConfig>,
-    /// Secrets.
+    /// Secrets to expose to the container.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub secrets: Vec<SecretReference>,
-    /// Configs.
+    /// Configs to expose to the container.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub configs: Vec<ConfigReference>,
-    /// Only `default`.
+    /// Isolation technology. Only `default` is supported.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub isolation: String,
     /// Whether to run an init process.
@@ -85,22 +85,22 @@ pub struct ContainerSpec {
     /// Kernel parameters.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub sysctls: BTreeMap<String, String>,
-    /// Additional capabilities.
+    /// Capabilities to add to the default set.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub capability_add: Vec<String>,
-    /// Removed capabilities.
+    /// Capabilities to drop from the default set.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub capability_drop: Vec<String>,
-    /// Ulimits of processes.
+    /// Per-process resource limits.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub ulimits: Vec<Ulimit>,
     /// Adjustment for the OOM killer, -1000 to 1000.
     #[serde(deserialize_with = "nullable")]
     pub oom_score_adj: i32,
-    /// Credentials for the pull: base64 of the `X-Registry-Auth` JSON. The API never shows them.
+    /// Registry credentials as base64-encoded `X-Registry-Auth` JSON. Never returned by the API.
     #[serde(rename = "GantryPullAuth", skip_serializing_if = "Option::is_none")]
     pub pull_auth: Option<PullAuth>,
-    /// When nodes pull the image (only in Gantry).
+    /// Image pull policy (Gantry extension).
     #[serde(
         rename = "GantryPullPolicy",
         with = "crate::empty_as_none",
@@ -108,44 +108,44 @@ pub struct ContainerSpec {
     )]
     #[schemars(with = "crate::empty_as_none::OrEmpty<PullPolicy>")]
     pub pull_policy: Option<PullPolicy>,
-    /// The id of the image. A name may lead to another image later, and an image that was built here is in no registry
-    /// (only in Gantry).
+    /// Pinned image ID (Gantry extension). A name may later refer to another image, and locally built images
+    /// are not in any registry.
     #[serde(
         rename = "GantryImageID",
         deserialize_with = "nullable",
         skip_serializing_if = "String::is_empty"
     )]
     pub image_id: String,
-    /// The name of the container of the newest task on a node; empty means the task's name (only in Gantry).
+    /// Container name for the newest task on each node; empty means the task name (Gantry extension).
     #[serde(
         rename = "GantryContainerName",
         deserialize_with = "nullable",
         skip_serializing_if = "String::is_empty"
     )]
     pub container_name: String,
-    /// Without a health check, it counts as running when its program listens on these TCP ports, so that no
-    /// request comes too early (only in Gantry).
+    /// TCP ports that a container without a health check must listen on before it counts as running and
+    /// receives requests (Gantry extension).
     #[serde(
         rename = "GantryReadyPorts",
         deserialize_with = "nullable",
         skip_serializing_if = "Vec::is_empty"
     )]
     pub ready_ports: Vec<u16>,
-    /// What Docker's services can't do (only in Gantry).
+    /// Container options that Docker services do not support (Gantry extension).
     #[serde(rename = "GantryHostConfig", skip_serializing_if = "Option::is_none")]
     pub host: Option<Box<HostOptions>>,
-    /// Programs that run in the container after its start and before its end (only in Gantry).
+    /// Post-start and pre-stop hooks (Gantry extension).
     #[serde(rename = "GantryHooks", skip_serializing_if = "Option::is_none")]
     pub hooks: Option<Hooks>,
 }
 
 impl ContainerSpec {
-    /// The names or ids of the images that it mounts.
+    /// Returns the names or IDs of the images used in image mounts.
     pub fn mounted_images(&self) -> impl Iterator<Item = &str> {
         self.mounts.iter().filter(|mount| mount.r#type == "image").map(|mount| mount.source.as_str())
     }
 
-    /// Whether a container of some slot gets this name.
+    /// Returns whether `name` matches the custom container name for any slot.
     pub fn may_be_called(&self, name: &str) -> bool {
         let Some((before, after)) = self.container_name.split_once("{{.Task.Slot}}") else {
             return self.container_name == name;
@@ -159,7 +159,7 @@ impl ContainerSpec {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Privileges {
-    /// Whether exec gives no process more privileges.
+    /// Whether to prevent processes from gaining privileges through `execve`.
     #[serde(deserialize_with = "nullable")]
     pub no_new_privileges: bool,
     /// System call filter.
@@ -171,16 +171,16 @@ pub struct Privileges {
     /// SELinux labels.
     #[serde(rename = "SELinuxContext", skip_serializing_if = "Option::is_none")]
     pub selinux_context: Option<SelinuxContext>,
-    /// For Windows only.
+    /// Credential spec (Windows only).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub credential_spec: Option<CredentialSpec>,
 }
 
-/// Whether AppArmor confines a task.
+/// A task's AppArmor settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AppArmor {
-    /// `default` or `disabled`.
+    /// Confinement mode: `default` or `disabled`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub mode: String,
 }
@@ -189,10 +189,10 @@ pub struct AppArmor {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SeccompFilter {
-    /// `default`, `unconfined`, `custom`.
+    /// Filter mode: `default`, `unconfined` or `custom`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub mode: String,
-    /// The profile of the mode `custom`, in base64.
+    /// Base64-encoded profile for the `custom` mode.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub profile: String,
 }
@@ -201,25 +201,25 @@ pub struct SeccompFilter {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SelinuxContext {
-    /// Whether labels are turned off.
+    /// Whether labeling is disabled.
     pub disable: bool,
-    /// User.
+    /// SELinux user.
     pub user: String,
-    /// Role.
+    /// SELinux role.
     pub role: String,
-    /// Type.
+    /// SELinux type.
     pub r#type: String,
-    /// Level.
+    /// SELinux level.
     pub level: String,
 }
 
-/// The source of a container's account on Windows.
+/// The location of a Windows container's credential spec.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CredentialSpec {
-    /// Name of a config.
+    /// Name of the config that holds the credential spec.
     pub config: String,
-    /// Name of a file.
+    /// Name of the file that holds the credential spec.
     pub file: String,
     /// Key in the Windows registry.
     pub registry: String,
@@ -229,27 +229,27 @@ pub struct CredentialSpec {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DnsConfig {
-    /// Servers.
+    /// Nameserver addresses.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub nameservers: Vec<String>,
     /// Search domains.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub search: Vec<String>,
-    /// Options.
+    /// Resolver options.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub options: Vec<String>,
 }
 
-/// The file for a secret or config in the container.
+/// The file through which a secret or config is exposed in the container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct FileTarget {
-    /// Name or absolute path.
+    /// File name or absolute path.
     pub name: String,
-    /// User id.
+    /// Owner's user ID.
     #[serde(rename = "UID", deserialize_with = "nullable")]
     pub uid: String,
-    /// Group id.
+    /// Owner's group ID.
     #[serde(rename = "GID", deserialize_with = "nullable")]
     pub gid: String,
     /// Permission bits.
@@ -257,33 +257,33 @@ pub struct FileTarget {
     pub mode: u32,
 }
 
-/// A secret that a task gets.
+/// A reference to a secret used by a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SecretReference {
     /// The file in the container.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<FileTarget>,
-    /// Id.
+    /// Secret ID.
     #[serde(rename = "SecretID")]
     pub secret_id: SecretId,
-    /// Name.
+    /// Secret name.
     pub secret_name: String,
 }
 
-/// A config that a task gets.
+/// A reference to a config used by a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ConfigReference {
     /// The file in the container.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<FileTarget>,
-    /// Set if only the runtime uses it, without a file.
+    /// Set if the config is used only by the runtime and is not mounted as a file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub runtime: Option<Empty>,
-    /// Id.
+    /// Config ID.
     #[serde(rename = "ConfigID")]
     pub config_id: ConfigId,
-    /// Name.
+    /// Config name.
     pub config_name: String,
 }

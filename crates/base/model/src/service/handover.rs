@@ -1,4 +1,4 @@
-//! The handover settings of a task specification. [`crate::handover`] parses them from labels.
+//! The handover settings of a task spec. [`crate::handover`] parses them from labels.
 
 use crate::container::ListeningSocket;
 use crate::url::http_call;
@@ -7,59 +7,60 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Signals that programs use for matters of their own.
+/// Signals that applications conventionally use for their own purposes.
 const SIGNALS: [&str; 4] = ["SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH"];
 
-/// What the tasks of a service hand over.
+/// The sockets and state that a task hands over to its successor.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Handover {
-    /// The sockets that the program gets, in the order of their descriptors.
+    /// Listening sockets passed to the process, in file descriptor order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sockets: Vec<ListeningSocket>,
-    /// How its state is handed over.
+    /// State transfer settings, if enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<Transfer>,
 }
 
 impl Handover {
-    /// Whether nothing is handed over.
+    /// Returns whether handover is disabled.
     pub fn is_empty(&self) -> bool {
         self.sockets.is_empty() && self.state.is_none()
     }
 }
 
-/// How a program's state goes to its successor.
+/// Settings for transferring a process's state to its successor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Transfer {
-    /// How the program is asked.
+    /// Mechanism used to request the state.
     pub ask: HandoverTrigger,
-    /// Nanoseconds from the start of the new program until it is ready. The old one serves meanwhile.
+    /// Time allowed for the new process to become ready, in nanoseconds. The old process keeps serving in the
+    /// meantime.
     pub start: i64,
-    /// Nanoseconds from then until the new one has the state.
+    /// Time allowed for the transfer once the new process is ready, in nanoseconds.
     pub timeout: i64,
 }
 
-/// How a program is asked to hand over.
+/// The mechanism that asks a process to hand over its state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String")]
 pub enum HandoverTrigger {
-    /// By the signal of this name.
+    /// The named signal.
     Signal(String),
-    /// By a POST request.
+    /// An HTTP POST request.
     Http {
         /// The port in the container.
         port: u16,
-        /// The path.
+        /// Request path.
         path: String,
     },
 }
 
 /// A string that is not a [`HandoverTrigger`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is neither one of {} nor a port with a path, such as http:8080/handover", SIGNALS.join(", "))]
+#[error("invalid trigger {text:?}: expected one of {} or an HTTP port and path, such as http:8080/handover", SIGNALS.join(", "))]
 pub struct InvalidTrigger {
     text: String,
 }

@@ -1,4 +1,4 @@
-//! What containers can do in Docker's API, and its services can't: devices, namespaces of the host, hooks.
+//! Extensions for container features that Docker services lack: devices, host namespaces and hooks.
 
 use crate::container::Resources;
 use crate::nullable;
@@ -7,52 +7,53 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The options of a container that Docker's services lack. Names and forms are those of `HostConfig`, and of
-/// `ContainerConfig` for the domain name. An option that services have is refused here.
+/// Container options that Docker services lack. Names and formats follow `HostConfig` (`ContainerConfig` for
+/// the domain name). Options that services already support are rejected here.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase", remote = "Self")]
 #[schemars(!remote)]
 pub struct HostOptions {
-    /// Whether it gets all capabilities and devices, and no confinement.
+    /// Whether the container runs unconfined, with all capabilities and devices.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "std::ops::Not::not")]
     pub privileged: bool,
-    /// `no-new-privileges`, `seccomp=…`, `apparmor=…`, `label=…`.
+    /// Security options: `no-new-privileges`, `seccomp=…`, `apparmor=…` or `label=…`.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub security_opt: Vec<String>,
-    /// `service:NAME` or `container:ID` of this node: the container without networks of its own shares theirs.
+    /// Network namespace to join instead of attaching to networks: `service:NAME` or `container:ID` on the
+    /// same node.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub network_mode: String,
-    /// `NAME[:ALIAS]`: names for containers outside, which share the first network.
+    /// Links to external containers on the primary network, as `NAME[:ALIAS]`.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub links: Vec<String>,
-    /// Where the container gets the socket of the API of its node.
+    /// Container paths at which to mount the node's API socket.
     #[serde(rename = "APISockets", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub api_sockets: Vec<String>,
-    /// `service:NAME[:ro]` or `container:ID[:ro]` of this node, whose mounts it also gets.
+    /// Containers on the same node whose mounts are inherited: `service:NAME[:ro]` or `container:ID[:ro]`.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub volumes_from: Vec<String>,
-    /// `private`, `shareable`, `host`, `service:NAME`, `container:ID`, `none`.
+    /// IPC namespace mode: `private`, `shareable`, `host`, `service:NAME`, `container:ID` or `none`.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub ipc_mode: String,
-    /// `host`, `service:NAME`, `container:ID` or empty.
+    /// PID namespace mode: `host`, `service:NAME`, `container:ID` or empty.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub pid_mode: String,
-    /// `host` or empty.
+    /// UTS namespace mode: `host` or empty.
     #[serde(rename = "UTSMode", deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub uts_mode: String,
-    /// `host` or empty.
+    /// User namespace mode: `host` or empty.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub userns_mode: String,
-    /// `private`, `host` or empty.
+    /// Cgroup namespace mode: `private`, `host` or empty.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub cgroupns_mode: String,
-    /// Bytes of /dev/shm; 0 means the engine's default.
+    /// Size of `/dev/shm` in bytes; 0 means the engine's default.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "crate::is_zero")]
     pub shm_size: i64,
-    /// Path of a file system in memory → its mount options.
+    /// Tmpfs mounts, as a map from container path to mount options.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub tmpfs: BTreeMap<String, String>,
-    /// `size` → how much it may write above its image.
+    /// Storage options. `size` limits the writable layer.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub storage_opt: BTreeMap<String, String>,
     /// Name of the OCI runtime; empty means the engine's default.
@@ -64,7 +65,7 @@ pub struct HostOptions {
     /// NIS domain name.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub domainname: String,
-    /// Devices, and limits for which services have no field.
+    /// Devices and resource limits that have no equivalent service field.
     #[serde(flatten, skip_deserializing)]
     #[schemars(!skip_deserializing)]
     pub resources: Resources,
@@ -72,16 +73,16 @@ pub struct HostOptions {
 
 crate::flatten_fields!(HostOptions: resources);
 
-/// What a word begins with that means a container of another service.
+/// Prefix of references to another service's container.
 const SERVICE_PREFIX: &str = "service:";
 
 impl HostOptions {
-    /// The names of services of which a container must run on the same node.
+    /// Returns the names of the services that must have a container running on the same node.
     pub fn companions(&self) -> impl Iterator<Item = &str> {
         self.shared_with(SERVICE_PREFIX)
     }
 
-    /// The names or ids of containers that must be on the same node.
+    /// Returns the names or IDs of the containers that must be on the same node.
     pub fn containers(&self) -> impl Iterator<Item = &str> {
         self.shared_with("container:")
     }
@@ -93,7 +94,11 @@ impl HostOptions {
         modes.into_iter().map(String::as_str).chain(mounts).filter_map(move |text| text.strip_prefix(kind))
     }
 
-    /// The same options with containers in place of services. `container` knows the one of a service.
+    /// Returns a copy in which `container` has resolved each `service:NAME` reference to `container:ID`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error from `container`.
     pub fn with_containers<E>(&self, container: impl Fn(&str) -> Result<String, E>) -> Result<Self, E> {
         let replaced = |text: &String| match text.strip_prefix(SERVICE_PREFIX) {
             Some(rest) => {
@@ -114,48 +119,48 @@ impl HostOptions {
     }
 }
 
-/// Programs that run in a container at certain moments.
+/// A container's lifecycle hooks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Hooks {
-    /// After its start. If one fails, the task fails.
+    /// Commands to run after the container starts. If one fails, the task fails.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub post_start: Vec<Hook>,
-    /// Before it is told to stop.
+    /// Commands to run before the stop signal is sent.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub pre_stop: Vec<Hook>,
 }
 
-/// One program that runs in a container.
+/// A command that runs in the container as a lifecycle hook.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Hook {
-    /// The program and its arguments.
+    /// Executable and arguments.
     #[serde(deserialize_with = "nullable")]
     pub command: Vec<String>,
-    /// Its user; empty means the container's.
+    /// User to run as; empty means the container's user.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub user: String,
-    /// Whether it gets all capabilities.
+    /// Whether to run with all capabilities.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "std::ops::Not::not")]
     pub privileged: bool,
-    /// Its working directory; empty means the container's.
+    /// Working directory; empty means the container's.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub working_dir: String,
-    /// Additional environment.
+    /// Additional environment variables.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
 }
 
 string_enum! {
-    /// When a node pulls the image of a task.
+    /// The policy for pulling a task's image.
     #[derive(Default)]
     PullPolicy, "pull policy":
-    /// Each time, if the registry answers. This is what Docker's services do.
+    /// Pull for every task if the registry is reachable, as Docker services do.
     #[default]
     Always = "always",
-    /// Only if it does not have the image.
+    /// Pull only if the node does not have the image.
     Missing = "missing",
-    /// Never.
+    /// Never pull.
     Never = "never",
 }

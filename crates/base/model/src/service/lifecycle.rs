@@ -1,4 +1,4 @@
-//! Whether the containers of a service behave as in Docker Swarm or as under Docker Compose.
+//! Service lifecycles, which select Docker Swarm or Docker Compose semantics for containers.
 
 use super::Service;
 use crate::string_enum::string_enum;
@@ -7,28 +7,29 @@ use crate::string_enum::string_enum;
 pub const LIFECYCLE_LABEL: &str = "gantry.lifecycle";
 
 string_enum! {
-    /// Which rules apply to a container that is unhealthy, was stopped, or belongs to a failed update.
+    /// The rules for containers that are unhealthy, were stopped, or belong to a failed update.
     #[derive(Default)]
     Lifecycle, "lifecycle":
     /// Unhealthy and stopped containers are replaced, and a failed update is rolled back as configured.
     #[default]
     Swarm = "swarm",
-    /// Unhealthy containers keep running, and stopped ones stay stopped. An update is not rolled back once the new
-    /// version may have written data. A container that is lost with its node is replaced under any restart policy.
+    /// Unhealthy containers keep running, and stopped ones stay stopped. An update is not rolled back once
+    /// the new version may have written data. A container that is lost with its node is replaced under any
+    /// restart policy.
     Compose = "compose",
     /// Like `compose`, but a container that is lost with its node is not replaced.
     Once = "once",
 }
 
 impl Lifecycle {
-    /// Whether Compose's rules apply.
+    /// Returns whether Compose semantics apply.
     pub fn is_compose(self) -> bool {
         self != Self::Swarm
     }
 }
 
 impl Service {
-    /// The lifecycle of its current spec.
+    /// Returns the lifecycle in the current spec.
     pub fn lifecycle(&self) -> Lifecycle {
         self.spec.task_template.lifecycle
     }

@@ -1,4 +1,4 @@
-//! The mode of a service: how many tasks it has, and whether they are meant to end.
+//! Service modes: replicated or global, and long-running or run-to-completion.
 
 use crate::container::Empty;
 use crate::json::Value;
@@ -6,30 +6,30 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
-/// How many tasks a service has, and whether they are meant to end.
+/// The mode that determines how many tasks a service has and whether they run to completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema)]
 #[schemars(with = "RawServiceMode", inline)]
 pub enum ServiceMode {
-    /// A number of equal tasks.
+    /// A fixed number of identical tasks.
     Replicated {
         /// Number of tasks.
         replicas: u64,
     },
-    /// One task on each suitable node.
+    /// One task on each eligible node.
     Global,
-    /// A number of tasks that run to an end.
+    /// A fixed number of tasks that run to completion.
     ReplicatedJob {
-        /// Most tasks at the same time.
+        /// Maximum number of concurrent tasks.
         max_concurrent: u64,
         /// Total number of tasks to complete.
         total_completions: u64,
     },
-    /// One task that runs to its end on each suitable node.
+    /// One task on each eligible node, run to completion.
     GlobalJob,
 }
 
 impl ServiceMode {
-    /// The word in lists, filters and flags.
+    /// Returns the mode name used in listings, filters and flags.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Replicated { .. } => "replicated",
@@ -39,18 +39,18 @@ impl ServiceMode {
         }
     }
 
-    /// Whether its tasks are meant to end.
+    /// Returns whether tasks run to completion.
     pub const fn is_job(self) -> bool {
         matches!(self, Self::ReplicatedJob { .. } | Self::GlobalJob)
     }
 
-    /// Whether it has one task for each node, not for each slot number.
+    /// Returns whether tasks are created per node rather than per slot.
     pub const fn is_by_node(self) -> bool {
         matches!(self, Self::Global | Self::GlobalJob)
     }
 }
 
-/// One task. This is the mode if a client names none.
+/// Defaults to one replica.
 impl Default for ServiceMode {
     fn default() -> Self {
         Self::Replicated { replicas: 1 }
@@ -68,7 +68,7 @@ impl fmt::Display for ServiceMode {
 #[error("must specify only one service mode")]
 struct MultipleModesError;
 
-/// Docker's form: an object with a field for each mode, of which exactly one is set.
+/// The service mode in Docker's wire format. Exactly one field is set.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 #[schemars(rename = "ServiceMode")]
@@ -140,8 +140,8 @@ impl Serialize for ServiceMode {
 
 impl<'de> Deserialize<'de> for ServiceMode {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        // The value is read generically first. A test that only looks for the keys sets all of them at once,
-        // and would otherwise get an error.
+        // Deserialize through `Value`, because the field discovery test sets every key at once and would
+        // otherwise fail with `MultipleModesError`.
         let object = Value::deserialize(from)?;
         let shape = RawServiceMode::deserialize(&object).map_err(serde::de::Error::custom)?;
         shape.try_into().map_err(serde::de::Error::custom)

@@ -1,4 +1,4 @@
-//! Published ports of a service, and what its name resolves to.
+//! Published ports and endpoint modes of services.
 
 use crate::overlay::Transport;
 use crate::string_enum::{UnknownVariant, string_enum};
@@ -8,36 +8,36 @@ use serde::{Deserialize, Deserializer, Serialize};
 use std::net::IpAddr;
 
 string_enum! {
-    /// What the name of a service resolves to.
+    /// The DNS resolution mode of a service name.
     #[derive(Default)]
     EndpointMode, "endpoint mode":
-    /// One virtual address.
+    /// The name resolves to a virtual IP.
     #[default]
     VirtualIp = "vip",
-    /// The addresses of its tasks.
+    /// The name resolves to the task addresses (DNS round robin).
     RoundRobin = "dnsrr",
 }
 
 string_enum! {
-    /// On which nodes a published port answers.
+    /// The set of nodes on which a port is published.
     #[derive(Default)]
     PublishMode, "publish mode":
-    /// On every node.
+    /// Every node, through the routing mesh.
     #[default]
     Ingress = "ingress",
-    /// On the nodes with its tasks.
+    /// Only the nodes that run the service's tasks.
     Host = "host",
 }
 
-/// Published ports, and what a service's name resolves to.
+/// A service's published ports and endpoint mode.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EndpointSpec {
-    /// What its name resolves to; `None` means a virtual address.
+    /// DNS resolution mode. Defaults to `vip`.
     #[serde(with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "crate::empty_as_none::OrEmpty<EndpointMode>")]
     pub mode: Option<EndpointMode>,
-    /// Ports.
+    /// Ports to publish.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<PortConfig>,
 }
@@ -46,31 +46,31 @@ pub struct EndpointSpec {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PortConfig {
-    /// Name.
+    /// Optional port name.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Protocol.
+    /// Transport protocol.
     #[serde(deserialize_with = "protocol")]
     pub protocol: Transport,
-    /// Port of the container.
+    /// Container port.
     pub target_port: u16,
-    /// Port of the nodes; 0 means that one is chosen from 30000 on.
+    /// Port on the nodes; 0 assigns one automatically, starting at 30000.
     #[serde(deserialize_with = "nullable")]
     pub published_port: u16,
-    /// On which nodes it answers.
+    /// Whether the port is published on every node or only on nodes that run tasks.
     #[serde(deserialize_with = "publish_mode")]
     pub publish_mode: PublishMode,
-    /// The only address of a node at which the port answers; `None` means all (only in Gantry).
+    /// Host address to which the port is restricted. Unset means all addresses (Gantry extension).
     #[serde(rename = "GantryHostIP", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "crate::empty_as_none::OrEmpty<IpAddr>")]
     pub host_ip: Option<IpAddr>,
-    /// In a request, `published_port` is the first of a range that ends here, and the first free one is chosen (only in
-    /// Gantry). Managers never keep it.
+    /// End of a range that starts at `PublishedPort`, from which the first free port is chosen. Valid only in
+    /// requests and never stored (Gantry extension).
     #[serde(rename = "GantryLastPort", skip_serializing_if = "Option::is_none")]
     pub last_port: Option<u16>,
 }
 
-/// Clients may write the protocol in upper case, or leave it out.
+/// Deserializes a protocol case-insensitively. An empty value means TCP.
 fn protocol<'de, D: Deserializer<'de>>(from: D) -> Result<Transport, D::Error> {
     let text: String = nullable(from)?;
     let words = &["tcp", "udp", "sctp"];

@@ -21,10 +21,10 @@ pub struct ResourceRequirements {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskResources {
-    /// Billionths of a CPU.
+    /// CPU amount in billionths of a CPU.
     #[serde(rename = "NanoCPUs", deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub nano_cpus: i64,
-    /// Bytes.
+    /// Memory in bytes.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub memory_bytes: i64,
     /// Number of processes (only for limits).

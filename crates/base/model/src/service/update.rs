@@ -1,5 +1,4 @@
-//! Updates of a service: how tasks are replaced after a change of the specification, and the progress of
-//! this.
+//! Rolling update settings and progress.
 
 use crate::duration::nanos;
 use crate::string_enum::string_enum;
@@ -10,26 +9,26 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 string_enum! {
-    /// What happens if too many new tasks fail.
+    /// The action to take when too many updated tasks fail.
     #[derive(Default)]
     FailureAction, "failure action":
-    /// The update stops.
+    /// Pause the update.
     #[default]
     Pause = "pause",
-    /// The update continues.
+    /// Continue the update.
     Continue = "continue",
-    /// The service returns to its previous specification.
+    /// Roll back to the previous spec.
     Rollback = "rollback",
 }
 
 string_enum! {
-    /// The order when one task replaces another.
+    /// The order of operations when a task is replaced.
     #[derive(Default)]
     UpdateOrder, "update order":
-    /// The old one ends before the new one starts.
+    /// Stop the old task before starting the new one.
     #[default]
     StopFirst = "stop-first",
-    /// The new one starts before the old one ends.
+    /// Start the new task before stopping the old one.
     StartFirst = "start-first",
 }
 
@@ -40,61 +39,61 @@ string_enum! {
     /// Tasks are being replaced.
     #[default]
     Updating = "updating",
-    /// The update stopped after failures. It waits for the next update.
+    /// The update is paused after failures, until the service is updated again.
     Paused = "paused",
     /// All tasks were replaced.
     Completed = "completed",
-    /// The service is returning to its previous specification.
+    /// The service is rolling back to its previous spec.
     RollbackStarted = "rollback_started",
-    /// The roll-back stopped after failures.
+    /// The rollback is paused after failures.
     RollbackPaused = "rollback_paused",
-    /// The roll-back is complete.
+    /// The rollback is complete.
     RollbackCompleted = "rollback_completed",
 }
 
 impl UpdateState {
-    /// Whether this is a roll-back.
+    /// Returns whether this is a rollback state.
     pub const fn is_rollback(self) -> bool {
         matches!(self, Self::RollbackStarted | Self::RollbackPaused | Self::RollbackCompleted)
     }
 
-    /// Whether tasks are still being replaced.
+    /// Returns whether tasks are still being replaced.
     pub const fn is_going_on(self) -> bool {
         matches!(self, Self::Updating | Self::RollbackStarted)
     }
 
-    /// Whether all tasks were replaced.
+    /// Returns whether all tasks have been replaced.
     pub const fn is_completed(self) -> bool {
         matches!(self, Self::Completed | Self::RollbackCompleted)
     }
 
-    /// Whether it waits until somebody changes the service.
+    /// Returns whether the update or rollback is paused until the service changes again.
     pub const fn is_paused(self) -> bool {
         matches!(self, Self::Paused | Self::RollbackPaused)
     }
 }
 
-/// How to replace tasks after a change of the specification.
+/// Settings for a rolling update or rollback.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UpdateConfig {
-    /// How many tasks to replace at the same time; 0 means all.
+    /// Maximum number of tasks to replace at once; 0 means unlimited.
     #[serde(deserialize_with = "nullable")]
     pub parallelism: u64,
     /// Delay between batches in nanoseconds.
     #[serde(deserialize_with = "nullable")]
     pub delay: i64,
-    /// What happens if too many tasks fail; `None` means pause.
+    /// Action to take when too many tasks fail. Defaults to `pause`.
     #[serde(with = "empty_as_none")]
     #[schemars(with = "crate::empty_as_none::OrEmpty<FailureAction>")]
     pub failure_action: Option<FailureAction>,
-    /// How long a new task is monitored, in nanoseconds; 0 means 5 s.
+    /// Time to monitor each new task for failure, in nanoseconds; 0 means 5 s.
     #[serde(deserialize_with = "nullable")]
     pub monitor: i64,
-    /// The share of tasks that may fail.
+    /// Fraction of tasks that may fail before the failure action applies.
     #[serde(deserialize_with = "nullable")]
     pub max_failure_ratio: f64,
-    /// The order; `None` means stop-first.
+    /// Task replacement order. Defaults to `stop-first`.
     #[serde(with = "empty_as_none")]
     #[schemars(with = "crate::empty_as_none::OrEmpty<UpdateOrder>")]
     pub order: Option<UpdateOrder>,
@@ -104,7 +103,7 @@ impl UpdateConfig {
     /// Default time for which a new task is monitored.
     const DEFAULT_MONITOR: Duration = Duration::from_secs(5);
 
-    /// The explicit form of the defaults, for a service without settings: one task at a time.
+    /// Returns the default settings (one task at a time) with their values made explicit.
     pub fn standard() -> Self {
         Self {
             parallelism: 1,
@@ -116,22 +115,22 @@ impl UpdateConfig {
         }
     }
 
-    /// How long a new task is monitored.
+    /// Returns how long each new task is monitored for failure.
     pub fn monitor(&self) -> Duration {
         if self.monitor > 0 { nanos(self.monitor) } else { Self::DEFAULT_MONITOR }
     }
 
-    /// Delay between batches.
+    /// Returns the delay between batches.
     pub fn delay(&self) -> Duration {
         nanos(self.delay)
     }
 
-    /// What happens if too many new tasks fail.
+    /// Returns the failure action, or the default if unset.
     pub fn failure_action(&self) -> FailureAction {
         self.failure_action.unwrap_or_default()
     }
 
-    /// The order when one task replaces another.
+    /// Returns the task replacement order, or the default if unset.
     pub fn order(&self) -> UpdateOrder {
         self.order.unwrap_or_default()
     }
@@ -141,15 +140,15 @@ impl UpdateConfig {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UpdateStatus {
-    /// The state.
+    /// Current state of the update or rollback.
     pub state: UpdateState,
     /// Start time.
     #[serde(with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
-    /// When all tasks had been replaced.
+    /// Completion time.
     #[serde(with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<Time>,
-    /// A sentence about the state.
+    /// Human-readable status message.
     pub message: String,
 }
 

@@ -3,7 +3,7 @@
 use super::{Error, Node, Operand, Pipeline};
 use serde_json::Value;
 
-/// The deepest allowed nesting. No real template reaches it, and it limits the recursion.
+/// Maximum nesting depth, which bounds recursion. Realistic templates never reach it.
 const MAX_DEPTH: usize = 100;
 
 /// A piece of text, or an action between braces.
@@ -82,7 +82,7 @@ fn split(text: &str) -> Result<Vec<Piece>, Error> {
     Ok(pieces)
 }
 
-/// Finds the closing braces. Braces in quotes do not count.
+/// Finds the braces that close an action, ignoring quoted strings.
 fn action_end(action: &str) -> Option<usize> {
     let bytes = action.as_bytes();
     let mut quote = None;
@@ -193,10 +193,10 @@ fn number(text: &str) -> Result<(Token, &str), Error> {
 
 type Pieces = std::iter::Peekable<std::vec::IntoIter<Piece>>;
 
-/// Parses nodes up to `end` or `else`, and returns the tokens of the latter.
+/// Parses nodes up to the next `end` or `else` action, and also returns that action's tokens.
 fn block(pieces: &mut Pieces, depth: usize) -> Result<(Vec<Node>, Option<Vec<Token>>), Error> {
     if depth > MAX_DEPTH {
-        return Err(syntax("the blocks are nested too deep"));
+        return Err(syntax("blocks are nested too deeply"));
     }
     let mut nodes = Vec::new();
     while let Some(piece) = pieces.next() {
@@ -225,7 +225,7 @@ fn block(pieces: &mut Pieces, depth: usize) -> Result<(Vec<Node>, Option<Vec<Tok
         }
     }
     if depth > 0 {
-        return Err(syntax("unexpected EOF: a block lacks its {{end}}"));
+        return Err(syntax("unexpected EOF: missing {{end}}"));
     }
     Ok((nodes, None))
 }
@@ -279,7 +279,7 @@ fn pipeline(tokens: &[Token]) -> Result<Pipeline, Error> {
 
 fn commands(rest: &mut &[Token], depth: usize) -> Result<Pipeline, Error> {
     if depth > MAX_DEPTH {
-        return Err(syntax("the parentheses are nested too deep"));
+        return Err(syntax("parentheses are nested too deeply"));
     }
     let mut all = Vec::new();
     let mut command = Vec::new();

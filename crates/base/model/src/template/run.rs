@@ -1,14 +1,14 @@
-//! Fills in a template's nodes with a value.
+//! Template execution.
 
 use super::{Error, Functions, HEADERS_KEY, Node, Operand, Pipeline};
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::fmt::Display;
 
-/// Bytes of all values that one run makes, together. A daemon runs templates of clients, and a short one can double a text
-/// or nest loops without an end.
+/// Budget in bytes for all values produced by one execution. The daemon runs untrusted templates, and even a
+/// short one can repeatedly double a string or nest loops.
 const MAX_TOTAL_BYTES: usize = 32 << 20;
-/// What a value or a step costs beside its text.
+/// Fixed cost of each value or step, in addition to its string length.
 const BASE_COST: usize = 32;
 
 fn fail(text: impl Into<String>) -> Error {
@@ -20,7 +20,7 @@ struct Run<'a, E> {
     functions: Functions<'a, E>,
     variables: Vec<(String, Value)>,
     out: String,
-    /// The rest of [`MAX_TOTAL_BYTES`].
+    /// Remaining budget, out of [`MAX_TOTAL_BYTES`].
     left: Cell<usize>,
 }
 
@@ -40,7 +40,7 @@ pub(super) fn run<E: Display>(
     Ok(run.out)
 }
 
-/// About the bytes that a value takes.
+/// Estimates the size of a value in bytes.
 fn weight(value: &Value) -> usize {
     BASE_COST
         + match value {
@@ -54,8 +54,9 @@ fn weight(value: &Value) -> usize {
 impl<E: Display> Run<'_, E> {
     fn spend(&self, bytes: usize) -> Result<(), Error> {
         let left = self.left.get().checked_sub(bytes);
-        self.left
-            .set(left.ok_or_else(|| fail(format!("it handles more than {} MiB", MAX_TOTAL_BYTES >> 20)))?);
+        self.left.set(left.ok_or_else(|| {
+            fail(format!("execution processes more than {} MiB of data", MAX_TOTAL_BYTES >> 20))
+        })?);
         Ok(())
     }
 
@@ -157,12 +158,12 @@ impl<E: Display> Run<'_, E> {
         if let Operand::Function(name) = first {
             return self.call(name, operands);
         }
-        // `.Label "name"` is the only method in Docker's lists.
+        // `.Label "name"` is the only method available in Docker's list formats.
         if let Operand::Field(names) = first
             && names.last().is_some_and(|name| name == "Label")
             && let [Value::String(wanted)] = operands.as_slice()
         {
-            // The column's title is the name of the label.
+            // In the header row, use the label name as the column title.
             if dot.get(HEADERS_KEY).is_some() {
                 return Ok(Value::String(wanted.clone()));
             }
@@ -178,7 +179,7 @@ impl<E: Display> Run<'_, E> {
     }
 
     fn call(&self, name: &str, operands: Vec<Value>) -> Result<Value, Error> {
-        // These two can make far more than they get, so they pay before.
+        // These functions can produce far more output than input, so charge the budget up front.
         match (name, operands.as_slice()) {
             ("join", [Value::Array(items), separator]) => {
                 self.spend(items.len().saturating_mul(print(separator).len()))?
@@ -209,8 +210,8 @@ impl<E: Display> Run<'_, E> {
     }
 }
 
-/// Follows field names. A name that differs only in case also matches, because Go's fields (`ID`) and the
-/// JSON keys (`Id`) differ in that.
+/// Resolves a field path, falling back to case-insensitive matches because Go field names (`ID`) and JSON
+/// keys (`Id`) can differ in case.
 fn descend(value: &Value, names: &[String]) -> Result<Value, Error> {
     let mut value = value;
     for name in names {
@@ -254,7 +255,7 @@ fn truth(value: &Value) -> bool {
     }
 }
 
-/// Prints a value like Go's fmt with `%v`.
+/// Formats a value like Go's `%v`.
 fn print(value: &Value) -> String {
     match value {
         Value::Null => "<no value>".to_owned(),
@@ -354,7 +355,7 @@ fn index(value: &Value, key: &Value) -> Result<Value, Error> {
     }
 }
 
-/// A part of a text or a list, from the first bound to the second or to the end.
+/// Slices a string or list. The bounds default to its start and end.
 fn slice(value: &Value, bounds: &[Value]) -> Result<Value, Error> {
     let bound = |position: usize, otherwise: usize| match bounds.get(position) {
         None => Some(otherwise),
@@ -391,8 +392,8 @@ fn compare(name: &str, a: &Value, b: &Value) -> Result<Value, Error> {
     }))
 }
 
-/// `%s %v %d %q %t %f %%`, with a width for alignment and a precision that shortens a text; `None` if the
-/// number of values is wrong.
+/// Implements `printf` with `%s %v %d %q %t %f %%`, width and precision. Returns `None` if the argument count
+/// is wrong.
 fn printf(format: &str, values: &[Value]) -> Option<String> {
     let mut values = values.iter();
     let mut out = String::new();
