@@ -4,13 +4,13 @@ use tokio::sync::Notify;
 
 static WORK_ENDED: Notify = Notify::const_new();
 
-/// Reports that a request or the start of a task has ended.
+/// Reports that a request or a task startup has finished.
 pub fn work_ended() {
     WORK_ENDED.notify_one();
 }
 
-/// Waits for the next call of [`work_ended`], or returns at once if there was one since the last wait. Only one
-/// task may wait.
+/// Waits for the next call of [`work_ended`], or returns at once if there was one since the last wait. Only
+/// one task may wait.
 pub async fn wait_for_work_ended() {
     WORK_ENDED.notified().await;
 }

@@ -1,8 +1,20 @@
-//! Spawns Tokio tasks with their types erased.
+//! Type-erased spawning of Tokio tasks, to reduce binary size.
 //!
-//! Tokio's task implementation is generic over the future or closure, so rustc compiles it again for every call of
-//! `tokio::spawn` and `spawn_blocking`: up to four copies each, which were a fifth of the daemon's code. With these
-//! functions it is compiled once per output type, for the price of an allocation per task.
+//! Tokio's task implementation is generic over the future or closure, so rustc generates up to four copies
+//! for every call site of `tokio::spawn` and `spawn_blocking`. These copies used to make up a fifth of the
+//! daemon's code. With [`spawn`], [`spawn_blocking`] and [`boxed`], it is compiled at most once per output
+//! type, at the cost of an allocation per task.
+//!
+//! The [`idle`] module signals when a burst of work has finished.
+//!
+//! # Examples
+//!
+//! ```
+//! let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+//! let sum = runtime.block_on(async { gantry_task::spawn_blocking(|| 2 + 2).await })?;
+//! assert_eq!(sum, 4);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub mod idle;
 
@@ -19,7 +31,7 @@ pub fn boxed<T>(future: impl Future<Output = T> + Send + 'static) -> Pin<Box<dyn
     Box::pin(future)
 }
 
-/// Like [`tokio::spawn`].
+/// Spawns a boxed future, like [`tokio::spawn`].
 ///
 /// # Panics
 ///
@@ -28,7 +40,8 @@ pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static
     tokio::spawn(boxed(future))
 }
 
-/// Like [`tokio::task::spawn_blocking`]: the work starts at once, and continues if the returned future is dropped.
+/// Runs `work` on the blocking thread pool, like [`tokio::task::spawn_blocking`]. It is scheduled immediately
+/// and keeps running if the returned future is dropped.
 ///
 /// # Panics
 ///
@@ -41,7 +54,8 @@ fn spawn_erased(work: Box<dyn FnOnce() -> Erased + Send>) -> JoinHandle<Erased> 
     tokio::task::spawn_blocking(work)
 }
 
-/// The result of [`spawn_blocking`]. It fails if the work panics, or if the runtime shuts down before it starts.
+/// The future returned by [`spawn_blocking`]. Resolves to an error if the closure panics or the runtime shuts
+/// down before it runs.
 #[derive(Debug)]
 pub struct Blocking<T>(JoinHandle<Erased>, PhantomData<fn() -> T>);
 
