@@ -1,8 +1,28 @@
-//! Logs and traces for OpenTelemetry, if the settings name an address: the daemon's log, the output of all containers, and
-//! spans of requests to the API and of the work that they cause. They are sent as OTLP 1 in JSON over HTTP.
+//! OpenTelemetry export of logs and traces, using OTLP 1 with JSON over HTTP.
 //!
-//! The messages are two documents that have not changed since OTLP 1.0. The SDK for them would be eight crates whose
-//! versions must fit together, and it has no client with this node's proxies and authorities.
+//! When an endpoint is configured, [`begin`] enables collection and [`export`] sends records in batches.
+//! Records come from:
+//!
+//! - [`LogLayer`], for the daemon's own log;
+//! - [`log`], for container output (see [`message`]);
+//! - [`span`], for API requests and the work that they trigger.
+//!
+//! Daemon logs and spans never wait for the collector: they are dropped and counted if the queue is full.
+//!
+//! The crate does not use the OpenTelemetry SDK, which would add eight version-coupled crates and lacks a
+//! client that honors the node's proxy and CA settings. The two message types needed have been stable since
+//! OTLP 1.0.
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_telemetry::span::SpanContext;
+//!
+//! let traceparent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+//! let context = SpanContext::read(traceparent).expect("a valid header");
+//! assert_eq!(context.span, "00f067aa0ba902b7");
+//! assert_eq!(context.to_string(), traceparent);
+//! ```
 
 pub mod message;
 pub mod span;
@@ -25,41 +45,40 @@ use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-/// So many records wait for their turn.
+/// Maximum number of records waiting for export.
 const QUEUE_SIZE: usize = 8192;
-/// Most records in one message.
+/// Maximum number of records per export request.
 const MAX_BATCH_SIZE: usize = 1000;
-/// The longest time that a record waits for others.
+/// Maximum time to wait for the next batch of records.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often a message is sent until it is given up.
+/// Number of delivery attempts before a batch is dropped.
 const MAX_ATTEMPTS: u32 = 6;
 
-/// Something to send.
 #[derive(Debug)]
 enum Record {
     Log(Log),
     Span(Span),
 }
 
-/// The way to the sender. It exists if somebody wants the records.
+/// The channel to the exporter. Exists only if telemetry is enabled.
 struct Queue {
     records: mpsc::Sender<Record>,
-    /// The other end, until the daemon takes it.
+    /// The receiver, until [`export`] takes it.
     end: Mutex<Option<mpsc::Receiver<Record>>>,
-    /// Records for which there was no room.
+    /// Number of records dropped because the queue was full.
     lost: AtomicU64,
 }
 
 static RECORDS: OnceLock<Queue> = OnceLock::new();
 
-/// Begins to collect.
+/// Enables the collection of logs and spans. Later calls have no effect.
 pub fn begin() {
     let (records, end) = mpsc::channel(QUEUE_SIZE);
     RECORDS.get_or_init(|| Queue { records, end: Mutex::new(Some(end)), lost: AtomicU64::new(0) });
 }
 
 impl Queue {
-    /// Nobody waits for a collector that is slow. What is lost is counted.
+    /// Queues a record without blocking. If the queue is full, counts the record as lost.
     fn add(&self, record: Record) {
         if self.records.try_send(record).is_err() {
             self.lost.fetch_add(1, Ordering::Relaxed);
@@ -67,7 +86,7 @@ impl Queue {
     }
 }
 
-/// Takes the daemon's own log.
+/// A `tracing` layer that queues the daemon's log events for export.
 #[derive(Debug)]
 pub struct LogLayer;
 
@@ -87,7 +106,6 @@ impl<S: Subscriber> Layer<S> for LogLayer {
     }
 }
 
-/// The fields of an event.
 #[derive(Debug, Default)]
 struct EventFields {
     message: String,
@@ -107,18 +125,19 @@ impl Visit for EventFields {
     }
 }
 
-/// Whether [`begin`] was called.
+/// Returns whether [`begin`] has been called.
 pub fn is_enabled() -> bool {
     RECORDS.get().is_some()
 }
 
-/// Queues a log record, and waits if the queue is full. Returns false if nothing exports records.
+/// Queues a log record, waiting if the queue is full. Returns `false` if telemetry is disabled or the
+/// exporter has stopped.
 pub async fn log(record: Log) -> bool {
     let Some(queue) = RECORDS.get() else { return false };
     queue.records.send(Record::Log(record)).await.is_ok()
 }
 
-/// Where records are exported to, and as whom.
+/// The collector endpoint and this node's resource attributes.
 #[derive(Debug)]
 pub struct Exporter {
     /// The base URL of the OTLP/HTTP collector.
@@ -127,11 +146,12 @@ pub struct Exporter {
     pub instance_id: String,
     /// The attribute `host.name`.
     pub host_name: String,
-    /// How the collector is reached.
+    /// HTTP client settings for requests to the collector.
     pub http: Config,
 }
 
-/// Exports the queued records until `stop`. Records that the collector does not accept are dropped with a warning.
+/// Exports the queued records until `stop`. Records that the collector does not accept are dropped with a
+/// warning.
 pub async fn export(exporter: Exporter, stop: CancellationToken) {
     let Some(queue) = RECORDS.get() else { return };
     let end = queue.end.lock().take();
@@ -141,7 +161,7 @@ pub async fn export(exporter: Exporter, stop: CancellationToken) {
     while !stop.is_cancelled() {
         let wait = tokio::time::timeout(BATCH_TIMEOUT, records.recv_many(&mut batch, MAX_BATCH_SIZE));
         if stop.run_until_cancelled(wait).await.is_none() {
-            // The last words are worth a try.
+            // Try to flush the remaining records on shutdown.
             while let Ok(record) = records.try_recv() {
                 batch.push(record);
             }
@@ -167,11 +187,11 @@ pub async fn export(exporter: Exporter, stop: CancellationToken) {
             let Some(text) = text else { continue };
             let address = format!("{}/v1/{kind}", exporter.endpoint.trim_end_matches('/'));
             let sent = deliver(&exporter.http, &address, Bytes::from(text.to_string()), &stop).await;
-            // This goes into the log, and so here. It is said only when it changes.
+            // This warning is itself exported, so log it only on the first of consecutive failures.
             if let Err(error) = &sent
                 && is_heard
             {
-                tracing::warn!(reason = chain(error), "logs and traces are lost, because nobody takes them");
+                tracing::warn!(reason = chain(error), "failed to export logs and traces; dropping them");
             }
             is_heard = sent.is_ok();
         }

@@ -1,4 +1,4 @@
-//! The messages: `ExportLogsServiceRequest` and `ExportTraceServiceRequest` of OTLP 1, in JSON.
+//! JSON encoding of the OTLP 1 messages `ExportLogsServiceRequest` and `ExportTraceServiceRequest`.
 
 use crate::Exporter;
 use crate::span::{Span, SpanContext};
@@ -7,37 +7,36 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Who wrote a line.
+/// The origin of a log record.
 #[derive(Debug, Clone)]
 pub enum Source {
-    /// The daemon.
+    /// The daemon's own log.
     Daemon,
-    /// A container: its attributes.
+    /// The output of a container, with its resource attributes.
     Container(Arc<[(&'static str, String)]>),
 }
 
-/// One line of a log.
+/// A log record to export.
 #[derive(Debug)]
 pub struct Log {
-    /// When it was written.
+    /// The time at which the record was written.
     pub time: Timestamp,
-    /// `INFO`, for example; empty if nobody knows.
+    /// The severity, such as `INFO`, or empty if unknown.
     pub level: &'static str,
-    /// The message.
+    /// The message body.
     pub text: String,
-    /// Its attributes.
+    /// The record's attributes, as key-value pairs.
     pub fields: Vec<(&'static str, String)>,
-    /// Who wrote it.
+    /// The daemon or container that wrote the record.
     pub source: Source,
-    /// The span in which it was written.
+    /// The span that was active when the record was written, if any.
     pub span_context: Option<SpanContext>,
 }
 
 impl Log {
-    /// Says that there was no room for records.
+    /// Creates a warning that reports `count` dropped records.
     pub(crate) fn about_loss(count: u64) -> Log {
-        let text =
-            format!("{count} logs and spans were lost, because they came faster than they could be sent");
+        let text = format!("export queue overflowed; logs and spans lost: {count}");
         let (time, source) = (Timestamp::now(), Source::Daemon);
         Log { time, level: "WARN", text, fields: Vec::new(), source, span_context: None }
     }
@@ -45,7 +44,7 @@ impl Log {
 
 type Attributes<'a> = Vec<(&'a str, String)>;
 
-/// This daemon, as a resource.
+/// Returns the daemon's resource attributes.
 pub(crate) fn about(exporter: &Exporter) -> Vec<(&'static str, String)> {
     vec![
         ("service.name", "gantry".to_owned()),
@@ -67,7 +66,7 @@ fn nanoseconds(time: Timestamp) -> String {
     time.as_nanosecond().to_string()
 }
 
-/// The numbers of the levels, by OpenTelemetry's table.
+/// Maps a log level to its OpenTelemetry severity number.
 fn severity(level: &str) -> u8 {
     match level {
         "TRACE" => 1,
@@ -79,7 +78,7 @@ fn severity(level: &str) -> u8 {
     }
 }
 
-/// The message with these lines; `None` without any.
+/// Builds an `ExportLogsServiceRequest`, or returns `None` if `logs` is empty.
 pub(crate) fn logs(logs: &[Log], about: &[(&'static str, String)]) -> Option<Value> {
     let mut groups: BTreeMap<Attributes<'_>, Vec<Value>> = BTreeMap::new();
     for log in logs {
@@ -105,7 +104,7 @@ pub(crate) fn logs(logs: &[Log], about: &[(&'static str, String)]) -> Option<Val
     (!logs.is_empty()).then(|| json!({"resourceLogs": groups.into_iter().map(group).collect::<Vec<_>>()}))
 }
 
-/// The message with these spans; `None` without any.
+/// Builds an `ExportTraceServiceRequest`, or returns `None` if `spans` is empty.
 pub(crate) fn spans(spans: &[Span], about: &[(&'static str, String)]) -> Option<Value> {
     const ERROR: u8 = 2;
     let one = |span: &Span| {

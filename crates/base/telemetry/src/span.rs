@@ -1,7 +1,7 @@
-//! A span: a piece of work with its beginning and its end, and the span of which it is a part.
+//! Trace spans and context propagation.
 //!
-//! Work that goes on in the same task knows its span by itself. [`carried`] takes it along into another task, and
-//! `traceparent` into another process: a client's request, or a service that a node runs.
+//! The current span is task-local. [`carried`] propagates it to another Tokio task, and a `traceparent` value
+//! propagates it between processes, such as from an API client or to a node that runs a service.
 
 use crate::{RECORDS, Record};
 use gantry_model::digest::Digest;
@@ -10,29 +10,29 @@ use jiff::Timestamp;
 use std::fmt::{self, Display};
 
 tokio::task_local! {
-    /// The span that goes on here.
+    /// The current task's active span.
     static CURRENT: SpanContext;
 }
 
-/// Attributes by their names.
+/// Span attributes, as key-value pairs.
 pub type Fields<'a> = &'a [(&'static str, &'a str)];
 
-/// Where a span stands: its trace and its own id, in hex.
+/// The trace ID and span ID that identify a span.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpanContext {
-    /// The trace id.
+    /// The trace ID, as 32 hex digits.
     pub trace: String,
-    /// Empty for the place above a trace's first span.
+    /// The span ID, as 16 hex digits. Empty if the context only selects the trace for a new root span.
     pub span: String,
 }
 
 impl SpanContext {
-    /// The span that goes on here.
+    /// Returns the context of the current task's active span, if any.
     pub fn current() -> Option<SpanContext> {
         CURRENT.try_with(Clone::clone).ok()
     }
 
-    /// Reads `00-TRACE-SPAN-FLAGS` (W3C Trace Context, section 3.2).
+    /// Parses a `traceparent` value, `00-TRACE-SPAN-FLAGS` (W3C Trace Context, section 3.2).
     pub fn read(text: &str) -> Option<SpanContext> {
         let mut parts = text.split('-').skip(1);
         let (trace, span) = (parts.next()?, parts.next()?);
@@ -45,7 +45,8 @@ impl SpanContext {
         (is_id(trace, 32) && is_id(span, 16)).then(place)
     }
 
-    /// The beginning of the trace about something with this id. Whoever knows the id finds the same one.
+    /// Derives a root context from an object's ID, so that all spans about that object share a trace without
+    /// propagation.
     pub fn about(id: &str) -> SpanContext {
         let mut trace = Digest::from_content(id.as_bytes()).hex();
         trace.truncate(32);
@@ -64,21 +65,22 @@ impl Display for SpanContext {
     }
 }
 
-/// The header `traceparent` for what the present work causes elsewhere; empty if nobody collects traces.
+/// Returns the `traceparent` value for the active span, or an empty string if there is none, as when tracing
+/// is disabled.
 pub fn current() -> String {
     SpanContext::current().map(|place| place.to_string()).unwrap_or_default()
 }
 
-/// A span as it is told.
+/// The exported data of a span.
 #[derive(Debug)]
 pub(crate) struct Span {
     pub context: SpanContext,
-    /// The span above; empty if there is none.
+    /// The parent span's ID, or empty for a root span.
     pub parent: String,
     pub name: String,
     pub kind: Kind,
     pub fields: Vec<(&'static str, String)>,
-    /// Why the work failed; empty if nobody says so.
+    /// The error message, which may be empty, or `None` on success.
     pub failure: Option<String>,
     pub begun: Timestamp,
     pub ended: Timestamp,
@@ -100,7 +102,7 @@ impl Span {
     }
 }
 
-/// Work that goes on. Whoever drops it unfinished has given it up.
+/// A span in progress. Dropping it without calling `end` exports it as canceled.
 struct ActiveSpan(Option<Span>);
 
 impl ActiveSpan {
@@ -115,7 +117,7 @@ impl ActiveSpan {
 impl Drop for ActiveSpan {
     fn drop(&mut self) {
         if let Some(span) = self.0.take() {
-            export(Span { failure: Some("given up".to_owned()), ended: Timestamp::now(), ..span });
+            export(Span { failure: Some("canceled".to_owned()), ended: Timestamp::now(), ..span });
         }
     }
 }
@@ -126,8 +128,12 @@ fn export(span: Span) {
     }
 }
 
-/// Does a part of the present work as a span of its own. If it fails, the span doesn't say why: the reason may have a
-/// command in it, or what a container wrote.
+/// Runs `work` in a child of the current span. The span omits error messages, which may contain a command
+/// line or container output.
+///
+/// # Errors
+///
+/// Returns the error from `work` unchanged.
 pub async fn step<T, E>(
     name: &str,
     fields: Fields<'_>,
@@ -136,7 +142,11 @@ pub async fn step<T, E>(
     within(SpanContext::current(), name, fields, |_| String::new(), work).await
 }
 
-/// Pulls an image as a span of its own, which says why that failed.
+/// Runs an image pull in a child of the current span, recording the error message on failure.
+///
+/// # Errors
+///
+/// Returns the error from `work` unchanged.
 pub async fn pull<T, E: std::error::Error>(
     image: &str,
     work: impl Future<Output = Result<T, E>>,
@@ -146,7 +156,11 @@ pub async fn pull<T, E: std::error::Error>(
         .await
 }
 
-/// Does work that was caused elsewhere. `reason` says what may be told of a failure.
+/// Runs `work` in a child span of `parent`. `reason` converts an error to a message that is safe to export.
+///
+/// # Errors
+///
+/// Returns the error from `work` unchanged.
 pub async fn within<T, E>(
     parent: Option<SpanContext>,
     name: &str,
@@ -165,7 +179,7 @@ pub async fn within<T, E>(
     outcome
 }
 
-/// Tells of work that has been watched from outside, with its beginning and its end.
+/// Records a span for completed work, with explicit start and end times.
 pub fn past(
     parent: Option<SpanContext>,
     name: &str,
@@ -176,7 +190,7 @@ pub fn past(
     export(Span { begun, ended, failure, ..Span::new(parent, Kind::Internal, name, fields) });
 }
 
-/// The same work, which stays a part of the present span when another task does it.
+/// Wraps `work` so that it stays in the current span when it runs on another task.
 pub fn carried<F: Future>(work: F) -> impl Future<Output = F::Output> {
     let place = SpanContext::current();
     async move {
@@ -187,8 +201,8 @@ pub fn carried<F: Future>(work: F) -> impl Future<Output = F::Output> {
     }
 }
 
-/// Serves an HTTP request as a server span. `route` is the path with placeholders. A `traceparent` header makes the
-/// span part of the client's trace.
+/// Serves an HTTP request as a server span. `route` is the path with placeholders. A `traceparent` header
+/// makes the span part of the client's trace.
 pub async fn server<A, B, F>(
     route: &str,
     request: Request<A>,
@@ -210,19 +224,19 @@ where
     response
 }
 
-/// On which side of a request a span is, by OpenTelemetry's numbers.
+/// The span kind, numbered as in OTLP.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Kind {
     /// Work within Gantry.
     Internal = 1,
-    /// A request of a client.
+    /// The handling of a client request.
     Server = 2,
 }
 
-/// A random id of so many bytes, in hex.
+/// Returns a random `N`-byte ID in hex.
 pub fn random<const N: usize>() -> String {
     let mut id = [0; N];
-    // Without randomness, spans would only be harder to tell apart.
+    // A failure only causes duplicate IDs, which is tolerable for tracing.
     let _ = getrandom::fill(&mut id);
     id.iter().map(|byte| format!("{byte:02x}")).collect()
 }
