@@ -1,34 +1,36 @@
-//! `POST` and `GET /gantry/artifacts?name=NAME`: small documents that a registry keeps under a name, such as published
-//! applications. Docker's clients talk to registries themselves, so Docker has no such endpoint.
+//! Types for `POST` and `GET /gantry/artifacts?name=NAME`.
+//!
+//! Artifacts are small documents stored in a registry, such as published applications. Docker has no
+//! equivalent endpoint, because its clients access registries directly.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The documents under a name.
+/// A set of documents stored in a registry under one name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Artifact {
-    /// What kind of artifact this is, as a media type.
+    /// Artifact type, as a media type.
     pub kind: String,
-    /// Media type of the configuration, for registries that know no artifacts.
+    /// Config media type, for registries that do not support artifacts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config: Option<String>,
-    /// The documents in their order.
+    /// Ordered list of documents.
     pub documents: Vec<Document>,
-    /// Digest of the whole. Only answers have it.
+    /// Digest of the artifact. Set only in responses.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub digest: String,
 }
 
-/// A document of an artifact.
+/// A document in an artifact.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Document {
-    /// Its media type.
+    /// Media type of the content.
     pub media_type: String,
-    /// What is said about it.
+    /// OCI annotations.
     pub annotations: BTreeMap<String, String>,
-    /// Its content in base64.
+    /// Base64-encoded content.
     pub data: String,
 }

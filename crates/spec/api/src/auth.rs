@@ -1,4 +1,4 @@
-//! Registry credentials: the `X-Registry-Auth` header, and the body and answer of `POST /auth`.
+//! Registry credentials: the `X-Registry-Auth` header and the `POST /auth` request and response.
 
 use base64::Engine as _;
 use schemars::JsonSchema;
@@ -9,28 +9,28 @@ use std::fmt;
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AuthConfig {
-    /// User.
+    /// Registry username.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub username: String,
-    /// Password.
+    /// Registry password.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub password: String,
-    /// `base64(user:password)`, as config.json keeps it.
+    /// Base64-encoded `user:password`, as stored in `config.json`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub auth: String,
-    /// Host of the registry.
+    /// Registry address.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub serveraddress: String,
     /// OAuth refresh token.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub identitytoken: String,
-    /// Bearer token sent as it is.
+    /// Bearer token, sent to the registry unchanged.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub registrytoken: String,
 }
 
 impl fmt::Debug for AuthConfig {
-    // Secrets never reach a log.
+    // Omit secrets so that they never appear in logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AuthConfig")
             .field("username", &self.username)
@@ -40,7 +40,7 @@ impl fmt::Debug for AuthConfig {
 }
 
 impl AuthConfig {
-    /// Whether nothing is given.
+    /// Returns whether no credentials are set.
     pub fn is_empty(&self) -> bool {
         self.username.is_empty()
             && self.password.is_empty()
@@ -50,19 +50,20 @@ impl AuthConfig {
     }
 }
 
-/// Answer of `POST /auth`.
+/// Response of `POST /auth`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AuthResponse {
-    /// `Login Succeeded`.
+    /// Status message: `Login Succeeded`.
     pub status: String,
-    /// Token to keep instead of the password; empty if there is none.
+    /// Token to store instead of the password; empty if the registry issued none.
     pub identity_token: String,
 }
 
-/// Decodes `X-Registry-Auth`: base64 (usually with the URL alphabet) of a JSON object. As with Docker, a
-/// value that can't be decoded means no credentials: clients without any send arbitrary values, and a
-/// registry that needs some will say so.
+/// Decodes an `X-Registry-Auth` header: a base64-encoded (usually URL-safe) JSON object.
+///
+/// As in Docker, an undecodable value means no credentials. Clients without credentials send arbitrary
+/// values, and a registry that requires authentication reports its own error.
 pub fn decode_auth(text: &str) -> Option<AuthConfig> {
     use base64::alphabet;
     use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
@@ -73,7 +74,7 @@ pub fn decode_auth(text: &str) -> Option<AuthConfig> {
     Some(with_user(auth)).filter(|auth| !auth.is_empty())
 }
 
-/// If user and password are only in `auth`, as in config.json, copies them to their own fields.
+/// Fills in the username and password from `auth` if only that field is set, as in `config.json`.
 fn with_user(mut auth: AuthConfig) -> AuthConfig {
     if auth.username.is_empty()
         && let Some((user, password)) = split_basic(&auth.auth)

@@ -1,6 +1,8 @@
-//! `POST /gantry/build`: a build whose files the daemon reads where they are. `gantry build` uses it on the daemon's own machine.
+//! Types for `POST /gantry/build`, in which the daemon reads the client's files in place. `gantry build` uses
+//! it when it runs on the daemon's host.
 //!
-//! The answer has a [`BuildMessage`] on each line. Docker has no such endpoint: its clients send their files.
+//! The response is a stream with one [`BuildMessage`] per line. Docker has no equivalent endpoint, because
+//! its clients always upload their files.
 
 use crate::auth::AuthConfig;
 use gantry_model::build::{Event, Report};
@@ -9,57 +11,59 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What is to be built.
+/// A build request.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BuildBody {
-    /// Options of the Dockerfile front end, under BuildKit's names: `target`, `build-arg:V`, `label:L`, `platform`, `no-cache` …
+    /// Dockerfile frontend options with BuildKit's names, such as `target`, `build-arg:V`, `label:L`,
+    /// `platform` and `no-cache`.
     pub options: BTreeMap<String, String>,
-    /// Content of the Dockerfile; its name is the option `filename`.
+    /// Contents of the Dockerfile. The `filename` option gives its name.
     pub dockerfile: String,
-    /// Content of its `.dockerignore`.
+    /// Contents of the `.dockerignore` file.
     pub dockerignore: String,
-    /// The Dockerfile is not in the order, but in the build context, which is an archive or has a URL.
+    /// Whether to read the Dockerfile from the build context (an archive or URL) instead of this request.
     pub context_has_dockerfile: bool,
-    /// The client has to send its files. The answer is status 415, which says that the daemon takes them.
+    /// Whether the client needs to upload its files. The daemon responds with status 415 to signal that it
+    /// accepts an upload.
     pub sends_files: bool,
-    /// The build context. Without one, it is empty.
+    /// Build context directory. If unset, the context is empty.
     pub context: Option<Dir>,
-    /// Named contexts that are folders. Others are options.
+    /// Named contexts that are local directories. Other named contexts are passed as options.
     pub contexts: BTreeMap<String, Dir>,
-    /// `--secret`, by id.
+    /// Build secrets (`--secret`), keyed by ID.
     pub secrets: BTreeMap<String, SecretValue>,
-    /// `--ssh`: sockets of SSH agents, by id.
+    /// SSH agent sockets (`--ssh`), keyed by ID.
     pub agents: BTreeMap<String, String>,
     /// Credentials by registry, for base images and for pushes.
     pub logins: BTreeMap<String, AuthConfig>,
-    /// `--allow`.
+    /// Granted entitlements (`--allow`).
     pub entitlements: Vec<String>,
     /// Names for the image.
     pub names: Vec<String>,
-    /// Whether it is pushed to the registries of its names.
+    /// Whether to push the image under all its names.
     pub push: bool,
-    /// Without that, those of its names under which it is pushed.
+    /// Subset of the names to push when `push` is false.
     pub push_only: Vec<String>,
-    /// `--cache-to`. Those of `--cache-from` are an option.
+    /// Cache export destinations (`--cache-to`). `--cache-from` is passed as an option.
     pub cache_to: Vec<Cache>,
-    /// The folders of caches of type `local`, by their paths.
+    /// Directories of `local` caches, keyed by path.
     pub caches: BTreeMap<String, Dir>,
 }
 
 impl BuildBody {
-    /// Whether the image is pushed under one of its names.
+    /// Returns whether the image is to be pushed as `name`.
     pub fn pushes(&self, name: &str) -> bool {
         self.push || self.push_only.iter().any(|only| only == name)
     }
 }
 
-/// A build cache outside the daemon.
+/// An external build cache.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Cache {
-    /// `registry`, `local` or `inline`.
+    /// Cache type: `registry`, `local` or `inline`.
     pub kind: String,
-    /// Details, in the words of `--cache-to`. They may have keys to a cloud and are not printed.
+    /// Attributes as given to `--cache-to`. Never logged, because they may contain cloud credentials.
     pub attributes: BTreeMap<String, String>,
 }
 
@@ -69,7 +73,7 @@ impl fmt::Debug for Cache {
     }
 }
 
-/// A secret's value in base64. It is never printed.
+/// A base64-encoded secret value. It is never logged.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct SecretValue(pub String);
@@ -80,49 +84,50 @@ impl fmt::Debug for SecretValue {
     }
 }
 
-/// A folder that the client has open. The daemon finds it by the process at the other end of the connection.
+/// A directory that the client holds open. The daemon accesses it through the connection's peer process.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Dir {
-    /// The client's descriptor.
+    /// File descriptor in the client process.
     pub descriptor: i32,
-    /// Number of its device, and …
+    /// Device number of the directory.
     pub device: u64,
-    /// … of its inode. Both say that it is still the folder that the client means.
+    /// Inode number. Together with the device number, it verifies that the daemon opened the intended
+    /// directory.
     pub inode: u64,
-    /// Its path, for a daemon without root, which may not look at other processes.
+    /// Directory path, for a rootless daemon, which cannot inspect other processes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
 }
 
-/// An image that was built.
+/// The result of a successful build.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BuiltImage {
-    /// Its id.
+    /// Image ID.
     pub id: String,
-    /// The ids of the images for its other platforms.
+    /// IDs of the images built for other platforms.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<String>,
-    /// The digest that registries have, if it was pushed.
+    /// Registry digest, if the image was pushed.
     pub pushed: Option<String>,
-    /// The descriptors of caches that the build left in folders, by their paths.
+    /// Descriptors of the caches exported to local directories, keyed by path.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub caches: BTreeMap<String, serde_json::Value>,
 }
 
-/// A line of the answer.
+/// One line of the build response stream.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub enum BuildMessage {
-    /// Something happened.
+    /// A progress event.
     Event(Event),
-    /// The image is there. This is the last line.
+    /// The image was built. This is the last line.
     Image(BuiltImage),
-    /// The answer to a question (option `requestid`). This is the last line.
+    /// The result of a subrequest (the `requestid` option). This is the last line.
     Report(Report),
     /// The build failed. This is the last line.
     Failure {
-        /// Why.
+        /// Error message.
         message: String,
-        /// The lines of the Dockerfile to blame, with their neighbours.
+        /// The offending Dockerfile lines, with surrounding context.
         excerpt: String,
         /// The exit code of the process that failed.
         exit_code: Option<i32>,

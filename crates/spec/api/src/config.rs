@@ -1,7 +1,7 @@
-//! A container's configuration in Docker's API: its shapes, and what they mean.
+//! Docker API container configuration types and their conversions.
 //!
-//! [`spec`] reads them into the one type that engines understand, and [`shown`] writes that type for
-//! inspections. Each part is read and written in one file.
+//! [`spec`] converts them to the engine's internal spec, and [`shown`] converts that spec back for `inspect`.
+//! Each submodule implements both directions for one part of the configuration.
 
 mod endpoint;
 mod host;
@@ -23,7 +23,7 @@ use gantry_model::{null_if_empty, nullable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Why a configuration is invalid: a sentence for the user.
+/// A configuration error with a user-facing message.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("{0}")]
 pub struct Invalid(pub String);
@@ -32,50 +32,50 @@ fn invalid(text: impl Into<String>) -> Invalid {
     Invalid(text.into())
 }
 
-/// The portable part of a container's specification (Docker API: `ContainerConfig`).
+/// The portable part of a container's spec (Docker API: `ContainerConfig`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ContainerConfig {
-    /// Host name inside; empty: the short id.
+    /// Container hostname; empty means the short container ID.
     #[serde(deserialize_with = "nullable")]
     pub hostname: String,
     /// NIS domain name.
     #[serde(deserialize_with = "nullable")]
     pub domainname: String,
-    /// `user[:group]`, by name or number.
+    /// User as `user[:group]`, by name or ID.
     #[serde(deserialize_with = "nullable")]
     pub user: String,
-    /// The creating client attaches to stdin.
+    /// Whether the creating client attaches to stdin.
     #[serde(deserialize_with = "nullable")]
     pub attach_stdin: bool,
-    /// The creating client attaches to stdout.
+    /// Whether the creating client attaches to stdout.
     #[serde(deserialize_with = "nullable")]
     pub attach_stdout: bool,
-    /// The creating client attaches to stderr.
+    /// Whether the creating client attaches to stderr.
     #[serde(deserialize_with = "nullable")]
     pub attach_stderr: bool,
-    /// Ports that the image documents, `80/tcp`.
+    /// Exposed ports, such as `80/tcp`.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub exposed_ports: BTreeMap<String, Empty>,
-    /// Give the process a pseudo-terminal.
+    /// Whether to allocate a pseudo-terminal.
     #[serde(deserialize_with = "nullable")]
     pub tty: bool,
-    /// Keep stdin open.
+    /// Whether to keep stdin open.
     #[serde(deserialize_with = "nullable")]
     pub open_stdin: bool,
-    /// Close stdin when the first client that attached to it disconnects.
+    /// Whether to close stdin when the first attached client disconnects.
     #[serde(deserialize_with = "nullable")]
     pub stdin_once: bool,
-    /// `KEY=value`; in a create request `KEY` alone removes the image's.
+    /// Environment variables as `KEY=value`. In a create request, a bare `KEY` unsets the image's variable.
     #[serde(deserialize_with = "nullable")]
     pub env: Vec<String>,
-    /// Arguments; null means the image's.
+    /// Command and arguments; null inherits them from the image.
     #[serde(deserialize_with = "one_or_many")]
     pub cmd: Option<Vec<String>>,
-    /// Health check; null means the image's.
+    /// Health check; null inherits it from the image.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub healthcheck: Option<HealthConfig>,
-    /// The image as the user named it.
+    /// Image name as given by the user.
     #[serde(deserialize_with = "nullable")]
     pub image: String,
     /// Mount points of anonymous volumes.
@@ -84,75 +84,75 @@ pub struct ContainerConfig {
     /// Working directory.
     #[serde(deserialize_with = "nullable")]
     pub working_dir: String,
-    /// Executable and first arguments; null means the image's.
+    /// Executable and leading arguments; null inherits them from the image.
     #[serde(deserialize_with = "one_or_many")]
     pub entrypoint: Option<Vec<String>>,
-    /// No network at all (superseded by network mode `none`).
+    /// Whether networking is disabled (superseded by network mode `none`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network_disabled: Option<bool>,
     /// MAC address of the first endpoint (API before 1.44).
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub mac_address: String,
-    /// Triggers for derived images.
+    /// `ONBUILD` triggers for derived images.
     pub on_build: Option<Vec<String>>,
-    /// Labels.
+    /// User-defined key-value metadata.
     #[serde(deserialize_with = "nullable")]
     pub labels: BTreeMap<String, String>,
-    /// Signal that asks the process to end; null means SIGTERM.
+    /// Stop signal; null means SIGTERM.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_signal: Option<String>,
     /// Seconds between the stop signal and SIGKILL; null means 10.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_timeout: Option<i64>,
-    /// Shell for the shell form.
+    /// Shell used to run shell-form commands.
     #[serde(deserialize_with = "one_or_many", skip_serializing_if = "Option::is_none")]
     pub shell: Option<Vec<String>>,
 }
 
-/// The part of a container's specification that concerns this host (Docker API: `HostConfig`).
+/// The host-specific part of a container's configuration (Docker API: `HostConfig`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase", remote = "Self")]
 pub struct HostConfig {
-    /// `source:target[:options]`.
+    /// Bind mounts and volumes as `source:target[:options]`.
     #[serde(deserialize_with = "nullable", serialize_with = "null_if_empty")]
     pub binds: Vec<String>,
-    /// File to write the id into (only the client uses it).
+    /// File to which the client writes the container ID. Not used by the daemon.
     #[serde(rename = "ContainerIDFile", deserialize_with = "nullable")]
     pub container_id_file: String,
     /// Log driver.
     #[serde(deserialize_with = "nullable")]
     pub log_config: LogConfig,
-    /// `default`, `bridge`, `host`, `none`, `container:ID`, or a network.
+    /// Network mode: `default`, `bridge`, `host`, `none`, `container:ID` or a network name.
     #[serde(deserialize_with = "nullable")]
     pub network_mode: String,
     /// Published ports.
     #[serde(deserialize_with = "nullable")]
     pub port_bindings: PortMap,
-    /// When it is started again.
+    /// Policy for restarting the container after it exits.
     #[serde(deserialize_with = "nullable")]
     pub restart_policy: RestartPolicy,
-    /// Remove it when it ends.
+    /// Whether to remove the container when it exits.
     #[serde(deserialize_with = "nullable")]
     pub auto_remove: bool,
     /// Driver of anonymous volumes.
     #[serde(deserialize_with = "nullable")]
     pub volume_driver: String,
-    /// Containers whose volumes it takes, `ID[:ro]`.
+    /// Containers whose volumes are inherited, as `ID[:ro]`.
     #[serde(deserialize_with = "nullable", serialize_with = "null_if_empty")]
     pub volumes_from: Vec<String>,
-    /// Rows and columns of the first terminal.
+    /// Initial terminal size as rows and columns.
     #[serde(deserialize_with = "nullable")]
     pub console_size: [u16; 2],
     /// Annotations for the runtime.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// Capabilities added.
+    /// Capabilities to add to the default set.
     #[serde(deserialize_with = "one_or_many", serialize_with = "null_if_empty")]
     pub cap_add: Vec<String>,
-    /// Capabilities dropped.
+    /// Capabilities to drop from the default set.
     #[serde(deserialize_with = "one_or_many", serialize_with = "null_if_empty")]
     pub cap_drop: Vec<String>,
-    /// `private`, `host`, or empty.
+    /// Cgroup namespace mode: `private`, `host` or empty.
     #[serde(deserialize_with = "nullable")]
     pub cgroupns_mode: String,
     /// DNS servers.
@@ -164,13 +164,13 @@ pub struct HostConfig {
     /// DNS search domains.
     #[serde(deserialize_with = "nullable")]
     pub dns_search: Vec<String>,
-    /// `name:address` for /etc/hosts.
+    /// Extra `/etc/hosts` entries as `name:address`.
     #[serde(deserialize_with = "nullable", serialize_with = "null_if_empty")]
     pub extra_hosts: Vec<String>,
     /// Additional groups.
     #[serde(deserialize_with = "nullable", serialize_with = "null_if_empty")]
     pub group_add: Vec<String>,
-    /// `private`, `shareable`, `host`, `container:ID`, `none`.
+    /// IPC namespace mode: `private`, `shareable`, `host`, `container:ID` or `none`.
     #[serde(deserialize_with = "nullable")]
     pub ipc_mode: String,
     /// Cgroup to run in (unused).
@@ -179,109 +179,109 @@ pub struct HostConfig {
     /// Legacy links.
     #[serde(deserialize_with = "nullable", serialize_with = "null_if_empty")]
     pub links: Vec<String>,
-    /// -1000 to 1000.
+    /// OOM score adjustment, -1000 to 1000.
     #[serde(deserialize_with = "nullable")]
     pub oom_score_adj: i32,
-    /// `host`, `container:ID` or empty.
+    /// PID namespace mode: `host`, `container:ID` or empty.
     #[serde(deserialize_with = "nullable")]
     pub pid_mode: String,
-    /// All capabilities, all devices, no confinement.
+    /// Whether the container runs unconfined, with all capabilities and devices.
     #[serde(deserialize_with = "nullable")]
     pub privileged: bool,
-    /// Publish all exposed ports.
+    /// Whether to publish all exposed ports.
     #[serde(deserialize_with = "nullable")]
     pub publish_all_ports: bool,
-    /// Root file system read-only.
+    /// Whether the root file system is read-only.
     #[serde(deserialize_with = "nullable")]
     pub readonly_rootfs: bool,
-    /// `no-new-privileges`, `seccomp=…`, `apparmor=…`, `label=…`.
+    /// Security options: `no-new-privileges`, `seccomp=…`, `apparmor=…` or `label=…`.
     #[serde(deserialize_with = "nullable", serialize_with = "null_if_empty")]
     pub security_opt: Vec<String>,
     /// Storage driver options.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub storage_opt: BTreeMap<String, String>,
-    /// Path → mount options.
+    /// Tmpfs mounts, as a map from container path to mount options.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub tmpfs: BTreeMap<String, String>,
-    /// `host` or empty.
+    /// UTS namespace mode: `host` or empty.
     #[serde(rename = "UTSMode", deserialize_with = "nullable")]
     pub uts_mode: String,
-    /// `host` or empty.
+    /// User namespace mode: `host`, `private` (or `auto`), or empty for the default.
     #[serde(deserialize_with = "nullable")]
     pub userns_mode: String,
-    /// Bytes of /dev/shm; 0: 64 MiB.
+    /// Size of `/dev/shm` in bytes; 0 means 64 MiB.
     #[serde(deserialize_with = "nullable")]
     pub shm_size: i64,
     /// Kernel parameters.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub sysctls: BTreeMap<String, String>,
-    /// OCI runtime by its configured name; empty: the default.
+    /// Name of a configured OCI runtime; empty means the default.
     #[serde(deserialize_with = "nullable")]
     pub runtime: String,
-    /// Windows only.
+    /// Isolation technology (Windows only).
     #[serde(deserialize_with = "nullable")]
     pub isolation: String,
-    /// Limits of resources.
+    /// Resource limits and devices.
     #[serde(flatten, skip_deserializing)]
     pub resources: Resources,
-    /// Mounts.
+    /// Mounts specified with `--mount`.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub mounts: Vec<Mount>,
-    /// Paths hidden inside; null: the default list.
+    /// Paths to mask in the container; null means the default set.
     pub masked_paths: Option<Vec<String>>,
-    /// Paths read-only inside; null: the default list.
+    /// Paths to make read-only in the container; null means the default set.
     pub readonly_paths: Option<Vec<String>>,
-    /// Run an init that reaps zombies; null: the daemon's default.
+    /// Whether to run an init process that reaps zombies; null means the daemon's default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub init: Option<bool>,
 }
 
 gantry_model::flatten_fields!(HostConfig: resources);
 
-/// How a new container joins networks (Docker API: `NetworkingConfig`).
+/// Network attachments for a new container (Docker API: `NetworkingConfig`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkingConfig {
-    /// Network name or id → settings.
+    /// Endpoint settings, keyed by network name or ID.
     #[serde(deserialize_with = "nullable")]
     pub endpoints_config: BTreeMap<String, Option<EndpointSettings>>,
 }
 
-/// When a container is started again.
+/// The policy for restarting a container after it exits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RestartPolicy {
-    /// `""`/`no`, `always`, `unless-stopped`, `on-failure`.
+    /// Policy name: `no` (or empty), `always`, `unless-stopped` or `on-failure`.
     #[serde(deserialize_with = "nullable")]
     pub name: String,
-    /// For `on-failure`; 0 means no limit.
+    /// Maximum number of restarts for `on-failure`; 0 means unlimited.
     #[serde(deserialize_with = "nullable")]
     pub maximum_retry_count: i64,
 }
 
-/// One address on the host for a port of the container.
+/// A host binding for a container port.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Hash, PartialOrd, Ord)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PortBinding {
-    /// Address on the host; empty: all.
+    /// Host address; empty means all addresses.
     #[serde(deserialize_with = "nullable")]
     pub host_ip: String,
-    /// Port or `from-to` range on the host; empty or 0: any free one.
+    /// Host port or `from-to` range; empty or 0 means any free port.
     #[serde(deserialize_with = "nullable")]
     pub host_port: String,
 }
 
-/// Container port (`80/tcp`) → where it is published.
+/// A map from container ports, such as `80/tcp`, to their host bindings.
 pub type PortMap = BTreeMap<String, Option<Vec<PortBinding>>>;
 
 /// The log driver and its options.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct LogConfig {
-    /// `json-file`, `local`, `none`; empty: the daemon's default.
+    /// Driver name, such as `json-file`, `local` or `none`; empty means the daemon's default.
     #[serde(deserialize_with = "nullable")]
     pub r#type: String,
-    /// `max-size`, `max-file`, …
+    /// Driver options, such as `max-size` and `max-file`.
     #[serde(deserialize_with = "nullable")]
     pub config: BTreeMap<String, String>,
 }

@@ -1,4 +1,4 @@
-//! Containers: the answers to list, inspect, create, wait, top and changes.
+//! Request and response types for the container endpoints.
 
 use crate::config::{ContainerConfig, EndpointSettings, HostConfig, NetworkingConfig, PortBinding};
 use gantry_model::nullable;
@@ -6,14 +6,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Body of `POST /containers/create`: the configuration with two more keys.
+/// Body of `POST /containers/create`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, remote = "Self")]
 pub struct CreateBody {
-    /// The portable part.
+    /// Host-independent configuration, flattened into the body.
     #[serde(flatten, skip_deserializing)]
     pub config: ContainerConfig,
-    /// The part that concerns the host.
+    /// Host-specific configuration.
     #[serde(rename = "HostConfig", deserialize_with = "nullable")]
     pub host_config: HostConfig,
     /// Networks to join.
@@ -23,112 +23,112 @@ pub struct CreateBody {
 
 gantry_model::flatten_fields!(CreateBody: config);
 
-/// Answer of `POST /containers/create`.
+/// Response of `POST /containers/create`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CreateResponse {
-    /// Full id.
+    /// Full container ID.
     pub id: String,
-    /// What was ignored or is unwise.
+    /// Warnings about ignored or risky settings.
     #[serde(deserialize_with = "nullable")]
     pub warnings: Vec<String>,
 }
 
-/// Answer of `POST /commit` and the like.
+/// A response that contains only an ID, such as that of `POST /commit`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct IdResponse {
-    /// Id of what was made.
+    /// ID of the created object.
     pub id: String,
 }
 
-/// Answer of `POST /containers/{id}/update`.
+/// Response of `POST /containers/{id}/update`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WarningsResponse {
-    /// What was ignored or is unwise.
+    /// Warnings about ignored or risky settings.
     #[serde(deserialize_with = "nullable")]
     pub warnings: Vec<String>,
 }
 
-/// One container of `GET /containers/json`.
+/// An entry in the response of `GET /containers/json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ContainerSummary {
-    /// Full id.
+    /// Full container ID.
     pub id: String,
     /// Names with their leading `/`.
     #[serde(deserialize_with = "nullable")]
     pub names: Vec<String>,
-    /// Image as the user named it.
+    /// Image name as given by the user.
     pub image: String,
-    /// Image id.
+    /// Image ID.
     #[serde(rename = "ImageID")]
     pub image_id: String,
     /// Command line.
     pub command: String,
-    /// Seconds since 1970.
+    /// Creation time as a Unix timestamp in seconds.
     pub created: i64,
-    /// Ports.
+    /// Exposed and published ports.
     #[serde(deserialize_with = "nullable")]
     pub ports: Vec<Port>,
-    /// Bytes written above the image.
+    /// Size of the writable layer in bytes.
     #[serde(rename = "SizeRw", skip_serializing_if = "Option::is_none")]
     pub size_rw: Option<i64>,
-    /// Bytes with the image.
+    /// Size of the root file system in bytes, including the image.
     #[serde(rename = "SizeRootFs", skip_serializing_if = "Option::is_none")]
     pub size_root_fs: Option<i64>,
-    /// Labels.
+    /// User-defined key-value metadata.
     #[serde(deserialize_with = "nullable")]
     pub labels: BTreeMap<String, String>,
-    /// `running` and so on.
+    /// Container state, such as `running`.
     pub state: String,
-    /// `Up 3 minutes (healthy)`.
+    /// Human-readable status, such as `Up 3 minutes (healthy)`.
     pub status: String,
-    /// A little of the host's part.
+    /// Summary of the host configuration.
     #[serde(deserialize_with = "nullable")]
     pub host_config: SummaryHostConfig,
-    /// Networks.
+    /// Attached networks.
     #[serde(deserialize_with = "nullable")]
     pub network_settings: SummaryNetworks,
-    /// Mounts.
+    /// The container's mounts.
     #[serde(deserialize_with = "nullable")]
     pub mounts: Vec<MountPoint>,
 }
 
-/// The host's part in a list.
+/// The subset of the host configuration included in container lists.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SummaryHostConfig {
     /// Network mode.
     pub network_mode: String,
-    /// Annotations.
+    /// Annotations for the runtime.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 }
 
-/// Networks in a list.
+/// The network settings included in container lists.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SummaryNetworks {
-    /// By network name.
+    /// Endpoints, keyed by network name.
     #[serde(deserialize_with = "nullable")]
     pub networks: BTreeMap<String, EndpointSettings>,
 }
 
-/// One port in a list.
+/// A port mapping in a container list.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Port {
     /// Address on the host.
     #[serde(rename = "IP", skip_serializing_if = "String::is_empty")]
     pub ip: String,
-    /// Port inside.
+    /// Container port.
     pub private_port: u16,
     /// Port on the host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub public_port: Option<u16>,
-    /// `tcp`, `udp`, `sctp`.
+    /// Protocol: `tcp`, `udp` or `sctp`.
     pub r#type: String,
 }
 
@@ -136,44 +136,44 @@ pub struct Port {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct MountPoint {
-    /// `bind`, `volume`, `tmpfs`.
+    /// Mount type, such as `bind`, `volume` or `tmpfs`.
     pub r#type: String,
     /// Volume name.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
     /// Path on the host.
     pub source: String,
-    /// Path inside.
+    /// Path inside the container.
     pub destination: String,
     /// Volume driver.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub driver: String,
     /// Options as the user gave them.
     pub mode: String,
-    /// Writable.
+    /// Whether the mount is writable.
     #[serde(rename = "RW")]
     pub rw: bool,
-    /// Propagation.
+    /// Mount propagation mode.
     pub propagation: String,
 }
 
-/// Answer of `GET /containers/{id}/json`.
+/// Response of `GET /containers/{id}/json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ContainerInspect {
-    /// Full id.
+    /// Full container ID.
     pub id: String,
-    /// RFC 3339.
+    /// Creation time (RFC 3339).
     pub created: String,
-    /// Executable.
+    /// Executable of the main process.
     pub path: String,
-    /// Its arguments.
+    /// Arguments of the main process.
     #[serde(deserialize_with = "nullable")]
     pub args: Vec<String>,
-    /// State.
+    /// Runtime state.
     #[serde(deserialize_with = "nullable")]
     pub state: ContainerState,
-    /// Image id.
+    /// Image ID.
     pub image: String,
     /// File mounted at /etc/resolv.conf.
     pub resolv_conf_path: String,
@@ -181,15 +181,15 @@ pub struct ContainerInspect {
     pub hostname_path: String,
     /// File mounted at /etc/hosts.
     pub hosts_path: String,
-    /// Log file.
+    /// Path of the log file on the host.
     pub log_path: String,
     /// Name with its leading `/`.
     pub name: String,
-    /// How often the restart policy started it.
+    /// Number of restarts by the restart policy.
     pub restart_count: i64,
     /// Storage driver.
     pub driver: String,
-    /// `linux`.
+    /// Operating system: `linux`.
     pub platform: String,
     /// SELinux label of mounts.
     pub mount_label: String,
@@ -197,28 +197,28 @@ pub struct ContainerInspect {
     pub process_label: String,
     /// AppArmor profile.
     pub app_armor_profile: String,
-    /// Execs that run.
+    /// IDs of running exec instances.
     #[serde(rename = "ExecIDs")]
     pub exec_ids: Option<Vec<String>>,
-    /// The part that concerns the host.
+    /// Host-specific configuration.
     #[serde(deserialize_with = "nullable")]
     pub host_config: HostConfig,
-    /// Where the root file system is.
+    /// Storage driver details for the root file system.
     #[serde(deserialize_with = "nullable")]
     pub graph_driver: GraphDriver,
-    /// Bytes written above the image (only when asked).
+    /// Size of the writable layer in bytes, if requested.
     #[serde(rename = "SizeRw", skip_serializing_if = "Option::is_none")]
     pub size_rw: Option<i64>,
-    /// Bytes with the image (only when asked).
+    /// Size of the root file system in bytes including the image, if requested.
     #[serde(rename = "SizeRootFs", skip_serializing_if = "Option::is_none")]
     pub size_root_fs: Option<i64>,
-    /// Mounts.
+    /// The container's mounts.
     #[serde(deserialize_with = "nullable")]
     pub mounts: Vec<MountPoint>,
-    /// The portable part.
+    /// Host-independent configuration.
     #[serde(deserialize_with = "nullable")]
     pub config: ContainerConfig,
-    /// Networks.
+    /// Attached networks and published ports.
     #[serde(deserialize_with = "nullable")]
     pub network_settings: NetworkSettings,
 }
@@ -227,30 +227,30 @@ pub struct ContainerInspect {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ContainerState {
-    /// `running` and so on.
+    /// State name, such as `running`.
     pub status: String,
-    /// Its process is there (paused and restarting too).
+    /// Whether the container is running. Also true while it is paused or restarting.
     pub running: bool,
-    /// Frozen.
+    /// Whether the container is paused.
     pub paused: bool,
-    /// Ended, and about to be started again.
+    /// Whether the container has exited and is waiting to be restarted.
     pub restarting: bool,
-    /// Memory ran out.
+    /// Whether a process was killed because memory ran out.
     #[serde(rename = "OOMKilled")]
     pub oom_killed: bool,
-    /// Could not be removed.
+    /// Whether an attempt to remove the container failed.
     pub dead: bool,
-    /// Process on the host; 0: none.
+    /// Host PID of the main process; 0 if it is not running.
     pub pid: i64,
     /// Last exit code.
     pub exit_code: i64,
-    /// Why it could not start.
+    /// Error message, if the container failed to start.
     pub error: String,
-    /// RFC 3339.
+    /// Time of the last start (RFC 3339).
     pub started_at: String,
-    /// RFC 3339.
+    /// Time of the last exit (RFC 3339).
     pub finished_at: String,
-    /// Health, for containers with a check.
+    /// Health status, if the container has a health check.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
 }
@@ -259,121 +259,122 @@ pub struct ContainerState {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Health {
-    /// `starting`, `healthy`, `unhealthy`.
+    /// Health state: `starting`, `healthy` or `unhealthy`.
     pub status: String,
-    /// Failures in a row.
+    /// Number of consecutive failed checks.
     pub failing_streak: i64,
-    /// The last five checks.
+    /// Results of the last five checks.
     #[serde(deserialize_with = "nullable")]
     pub log: Vec<HealthResult>,
 }
 
-/// One health check.
+/// The result of one health check.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HealthResult {
-    /// RFC 3339.
+    /// Start time (RFC 3339).
     pub start: String,
-    /// RFC 3339.
+    /// End time (RFC 3339).
     pub end: String,
-    /// 0 healthy, 1 unhealthy, -1 did not run.
+    /// Exit code: 0 if healthy, 1 if unhealthy, -1 if the check could not run.
     pub exit_code: i64,
-    /// Its output, cut.
+    /// Output of the check, possibly truncated.
     pub output: String,
 }
 
-/// Where a root file system is.
+/// Storage driver details for a root file system.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct GraphDriver {
-    /// `LowerDir` and so on.
+    /// Driver-specific paths, such as `LowerDir`.
     pub data: Option<BTreeMap<String, String>>,
     /// Storage driver.
     pub name: String,
 }
 
-/// Networks of a container, with the default bridge's values at the top, where old clients expect them.
+/// A container's network settings. Values for the default bridge are repeated at the top level for older
+/// clients.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkSettings {
-    /// Always empty.
+    /// Legacy field, always empty.
     pub bridge: String,
-    /// Id of the network namespace.
+    /// Network sandbox ID.
     #[serde(rename = "SandboxID")]
     pub sandbox_id: String,
     /// Path of the network namespace.
     pub sandbox_key: String,
-    /// Port inside → where it is published now.
+    /// Active host bindings, keyed by container port.
     #[serde(deserialize_with = "nullable")]
     pub ports: BTreeMap<String, Option<Vec<PortBinding>>>,
-    /// Always false.
+    /// Legacy field, always false.
     pub hairpin_mode: bool,
-    /// Always empty.
+    /// Legacy field, always empty.
     #[serde(rename = "LinkLocalIPv6Address")]
     pub link_local_ipv6_address: String,
-    /// Always 0.
+    /// Legacy field, always 0.
     #[serde(rename = "LinkLocalIPv6PrefixLen")]
     pub link_local_ipv6_prefix_len: u8,
-    /// Always null.
+    /// Legacy field, always null.
     #[serde(rename = "SecondaryIPAddresses")]
     pub secondary_ip_addresses: Option<Vec<String>>,
-    /// Always null.
+    /// Legacy field, always null.
     #[serde(rename = "SecondaryIPv6Addresses")]
     pub secondary_ipv6_addresses: Option<Vec<String>>,
-    /// Of the default bridge.
+    /// Endpoint ID on the default bridge.
     #[serde(rename = "EndpointID")]
     pub endpoint_id: String,
-    /// Of the default bridge.
+    /// IPv4 gateway on the default bridge.
     pub gateway: String,
-    /// Of the default bridge.
+    /// IPv6 address on the default bridge.
     #[serde(rename = "GlobalIPv6Address")]
     pub global_ipv6_address: String,
-    /// Of the default bridge.
+    /// IPv6 prefix length on the default bridge.
     #[serde(rename = "GlobalIPv6PrefixLen")]
     pub global_ipv6_prefix_len: u8,
-    /// Of the default bridge.
+    /// IPv4 address on the default bridge.
     #[serde(rename = "IPAddress")]
     pub ip_address: String,
-    /// Of the default bridge.
+    /// IPv4 prefix length on the default bridge.
     #[serde(rename = "IPPrefixLen")]
     pub ip_prefix_len: u8,
-    /// Of the default bridge.
+    /// IPv6 gateway on the default bridge.
     #[serde(rename = "IPv6Gateway")]
     pub ipv6_gateway: String,
-    /// Of the default bridge.
+    /// MAC address on the default bridge.
     pub mac_address: String,
-    /// By network name.
+    /// Endpoints, keyed by network name.
     #[serde(deserialize_with = "nullable")]
     pub networks: BTreeMap<String, EndpointSettings>,
 }
 
-/// Answer of `POST /containers/{id}/wait`.
+/// Response of `POST /containers/{id}/wait`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WaitResponse {
     /// Exit code.
     pub status_code: i64,
-    /// Why waiting failed.
+    /// Error details, if the wait failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<WaitError>,
 }
 
-/// Why waiting failed.
+/// An error that occurred while waiting for a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WaitError {
-    /// The reason.
+    /// Error message.
     pub message: String,
 }
 
-/// Answer of `GET /containers/{id}/top`.
+/// Response of `GET /containers/{id}/top`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TopResponse {
-    /// Rows.
+    /// One row per process, with values in the order of `titles`.
     #[serde(deserialize_with = "nullable")]
     pub processes: Vec<Vec<String>>,
-    /// Column heads.
+    /// Column headers.
     #[serde(deserialize_with = "nullable")]
     pub titles: Vec<String>,
 }
@@ -382,30 +383,30 @@ pub struct TopResponse {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct FilesystemChange {
-    /// 0 changed, 1 added, 2 deleted.
+    /// Change type: 0 for modified, 1 for added, 2 for deleted.
     pub kind: u8,
-    /// Absolute path inside.
+    /// Absolute path inside the container.
     pub path: String,
 }
 
-/// The `X-Docker-Container-Path-Stat` header of the archive requests, before base64.
+/// The decoded `X-Docker-Container-Path-Stat` header of the archive endpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PathStat {
-    /// Last part of the path.
+    /// Base name of the path.
     pub name: String,
-    /// Bytes.
+    /// Size in bytes.
     pub size: i64,
-    /// Go's `os.FileMode` bits, not the kernel's.
+    /// File mode as Go `os.FileMode` bits, which differ from `st_mode`.
     pub mode: u32,
-    /// RFC 3339.
+    /// Modification time (RFC 3339).
     pub mtime: String,
     /// Target of a symbolic link.
     #[serde(rename = "linkTarget")]
     pub link_target: String,
 }
 
-/// Turns the kernel's `st_mode` into Go's `os.FileMode`.
+/// Converts the kernel's `st_mode` to Go's `os.FileMode`.
 pub fn go_file_mode(mode: u32) -> u32 {
     let kind = match mode & 0o170_000 {
         0o040_000 => 1 << 31,
@@ -420,13 +421,13 @@ pub fn go_file_mode(mode: u32) -> u32 {
     kind | (mode & 0o777) | bit(0o4000, 1 << 23) | bit(0o2000, 1 << 22) | bit(0o1000, 1 << 20)
 }
 
-/// Answer of the prune requests of containers.
+/// Response of `POST /containers/prune`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ContainersPruned {
-    /// Ids; null when there were none.
+    /// IDs of the removed containers; null if there were none.
     pub containers_deleted: Option<Vec<String>>,
-    /// Bytes.
+    /// Disk space reclaimed, in bytes.
     pub space_reclaimed: u64,
 }
 
@@ -434,12 +435,12 @@ pub struct ContainersPruned {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ConnectBody {
-    /// Container name or id.
+    /// Container name or ID.
     pub container: String,
-    /// Settings (connect).
+    /// Endpoint settings (connect only).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub endpoint_config: Option<EndpointSettings>,
-    /// Disconnect even if the container is gone.
+    /// Whether to disconnect even if the container no longer exists.
     #[serde(deserialize_with = "nullable")]
     pub force: bool,
 }

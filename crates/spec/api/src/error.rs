@@ -1,9 +1,10 @@
-//! The body of every refusal: `{"message": "…"}`, where Gantry adds a kind that programs can ask for.
+//! Error response bodies: Docker's `{"message": "…"}`, extended with a machine-readable kind.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The refusals that a client acts on. Docker has only texts for them.
+/// Machine-readable codes for errors that clients handle specially. Docker distinguishes these only by
+/// message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ErrorKind {
@@ -11,51 +12,52 @@ pub enum ErrorKind {
     NoSuchContainer,
     /// The image is not on this node; it may be pulled.
     NoSuchImage,
-    /// Something else that the request names does not exist, such as a network.
+    /// Another object named in the request, such as a network, does not exist.
     NotFound,
-    /// Another container publishes the port.
+    /// Another container already publishes the port.
     PortAllocated,
-    /// The container's program does not exist (exit status 127).
+    /// The container's executable does not exist (exit status 127).
     ProgramNotFound,
-    /// The container's program cannot be executed (exit status 126).
+    /// The container's command cannot be executed (exit status 126).
     ProgramNotExecutable,
     /// The node is not a manager of a cluster.
     NotManager,
-    /// The cluster has no leader that a majority follows.
+    /// The cluster has no leader with a quorum.
     NoLeader,
-    /// The token or session is wrong, has expired or was ended.
+    /// The token or session is invalid, expired or revoked.
     InvalidToken,
-    /// Another deployment of the application is running, or was submitted since the client read the generation.
+    /// Another deployment of the application is running, or was submitted since the client read the
+    /// generation.
     DeploymentConflict,
-    /// A service, job or release needs the network, so a retry of its removal would not help.
+    /// The network is used by a service, job or release, so retrying its removal will not help.
     InUse,
-    /// A kind of a newer daemon.
+    /// An unrecognized kind sent by a newer daemon.
     #[serde(other)]
     Unknown,
 }
 
-/// What a refused request gets with its status code.
+/// The body of an error response.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorBody {
-    /// The whole reason, for a person.
+    /// Human-readable error message.
     #[serde(default)]
     pub message: String,
-    /// What kind of refusal it is, if a client acts on it.
+    /// Machine-readable code, for errors that clients handle specially.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<ErrorKind>,
-    /// The object that was refused, if the request had several.
+    /// The rejected object, if the request contained several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object: Option<Box<RefusedObject>>,
 }
 
-/// One object of a deployment, and why it was refused.
+/// A rejected object in a deployment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RefusedObject {
-    /// Its kind.
+    /// Object type.
     pub kind: ObjectKind,
-    /// Its name.
+    /// Object name.
     pub name: String,
-    /// The message without the kind and the name.
+    /// Error message, without the object's type and name.
     pub reason: String,
 }
 
@@ -71,13 +73,13 @@ pub enum ObjectKind {
     Secret,
     /// A config.
     Config,
-    /// A kind of a newer daemon.
+    /// An unrecognized kind sent by a newer daemon.
     #[serde(other)]
     Unknown,
 }
 
 impl ObjectKind {
-    /// Its name in messages.
+    /// Returns the kind's name for use in messages.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Service => "service",

@@ -1,55 +1,56 @@
-//! Events: one JSON object a line.
+//! The event stream, which has one JSON object per line.
 
 use gantry_model::nullable;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// One event.
+/// An event from `GET /events`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EventMessage {
-    /// The action, for old clients (containers and images).
+    /// Legacy copy of the action, for container and image events.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub status: String,
-    /// The actor's id, for old clients (containers and images).
+    /// Legacy copy of the actor ID, for container and image events.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub id: String,
-    /// The container's image, for old clients.
+    /// Legacy copy of the image name, for container events.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub from: String,
-    /// `container`, `image`, `network`, `volume`, `daemon`, `service`, `node`, `secret`, `config`.
+    /// Object type: `container`, `image`, `network`, `volume`, `daemon`, `service`, `node`, `secret` or
+    /// `config`.
     #[serde(rename = "Type")]
     pub r#type: String,
-    /// What happened.
+    /// Action that occurred, such as `start`.
     #[serde(rename = "Action")]
     pub action: String,
-    /// To whom.
+    /// Object that the event refers to.
     #[serde(rename = "Actor")]
     pub actor: EventActor,
-    /// `local` or `swarm`.
+    /// Event scope: `local` or `swarm`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub scope: String,
-    /// Seconds since 1970.
+    /// Unix timestamp in seconds.
     pub time: i64,
-    /// Nanoseconds since 1970.
+    /// Unix timestamp in nanoseconds.
     #[serde(rename = "timeNano")]
     pub time_nano: i64,
 }
 
-/// To whom an event happened.
+/// The object that an event refers to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EventActor {
-    /// Id.
+    /// Object ID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Name, image, labels, exit code …
+    /// Attributes such as the name, image, labels and exit code.
     #[serde(rename = "Attributes", deserialize_with = "nullable")]
     pub attributes: BTreeMap<String, String>,
 }
 
 impl EventMessage {
-    /// Fills the keys of old clients in.
+    /// Populates the legacy fields that older clients read.
     pub fn with_legacy_keys(mut self) -> Self {
         if matches!(self.r#type.as_str(), "container" | "image") {
             self.status.clone_from(&self.action);

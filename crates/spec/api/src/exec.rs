@@ -1,4 +1,4 @@
-//! Exec: a further process in a running container.
+//! Types for the exec endpoints, which run additional processes in a container.
 
 use gantry_model::nullable;
 use serde::{Deserialize, Serialize};
@@ -7,40 +7,40 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ExecCreateBody {
-    /// `user[:group]`; empty: the container's.
+    /// User as `user[:group]`; empty means the container's user.
     #[serde(deserialize_with = "nullable")]
     pub user: String,
-    /// All capabilities.
+    /// Whether to run with all capabilities.
     #[serde(deserialize_with = "nullable")]
     pub privileged: bool,
-    /// Give it a terminal.
+    /// Whether to allocate a pseudo-terminal.
     #[serde(deserialize_with = "nullable")]
     pub tty: bool,
     /// Rows and columns of the terminal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub console_size: Option<[u16; 2]>,
-    /// Attach stdin.
+    /// Whether to attach to stdin.
     #[serde(deserialize_with = "nullable")]
     pub attach_stdin: bool,
-    /// Attach stderr.
+    /// Whether to attach to stderr.
     #[serde(deserialize_with = "nullable")]
     pub attach_stderr: bool,
-    /// Attach stdout.
+    /// Whether to attach to stdout.
     #[serde(deserialize_with = "nullable")]
     pub attach_stdout: bool,
-    /// Nobody attaches.
+    /// Whether to run in the background without attaching.
     #[serde(deserialize_with = "nullable")]
     pub detach: bool,
-    /// Keys that detach the client.
+    /// Key sequence for detaching.
     #[serde(deserialize_with = "nullable")]
     pub detach_keys: String,
-    /// `KEY=value`.
+    /// Environment variables as `KEY=value`.
     #[serde(deserialize_with = "nullable")]
     pub env: Vec<String>,
-    /// Working directory; empty: the container's.
+    /// Working directory; empty means the container's.
     #[serde(deserialize_with = "nullable")]
     pub working_dir: String,
-    /// Arguments.
+    /// Command and arguments.
     #[serde(deserialize_with = "nullable")]
     pub cmd: Vec<String>,
 }
@@ -49,10 +49,10 @@ pub struct ExecCreateBody {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ExecStartBody {
-    /// Do not attach.
+    /// Whether to run in the background without attaching.
     #[serde(deserialize_with = "nullable")]
     pub detach: bool,
-    /// The client has a terminal.
+    /// Whether the client uses a terminal.
     #[serde(deserialize_with = "nullable")]
     pub tty: bool,
     /// Rows and columns of the terminal.
@@ -60,58 +60,58 @@ pub struct ExecStartBody {
     pub console_size: Option<[u16; 2]>,
 }
 
-/// Answer of `GET /exec/{id}/json`.
+/// Response of `GET /exec/{id}/json`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExecInspect {
-    /// Exec id.
+    /// Exec ID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its process is there.
+    /// Whether the process is running.
     #[serde(rename = "Running")]
     pub running: bool,
-    /// Exit code; null while it runs.
+    /// Exit code; null while the process is running.
     #[serde(rename = "ExitCode")]
     pub exit_code: Option<i64>,
-    /// What runs.
+    /// Command and process settings.
     #[serde(rename = "ProcessConfig")]
     pub process_config: ExecProcess,
-    /// Keeps stdin.
+    /// Whether stdin is attached.
     #[serde(rename = "OpenStdin")]
     pub open_stdin: bool,
-    /// Keeps stderr.
+    /// Whether stderr is attached.
     #[serde(rename = "OpenStderr")]
     pub open_stderr: bool,
-    /// Keeps stdout.
+    /// Whether stdout is attached.
     #[serde(rename = "OpenStdout")]
     pub open_stdout: bool,
-    /// Cannot be started again.
+    /// Whether the exec instance can no longer be started.
     #[serde(rename = "CanRemove")]
     pub can_remove: bool,
-    /// Container id.
+    /// Container ID.
     #[serde(rename = "ContainerID")]
     pub container_id: String,
-    /// Keys that detach the client.
+    /// Key sequence for detaching.
     #[serde(rename = "DetachKeys")]
     pub detach_keys: String,
-    /// Process on the host; 0: none.
+    /// Host PID; 0 if there is no process.
     #[serde(rename = "Pid")]
     pub pid: i64,
 }
 
-/// What an exec runs.
+/// The process settings of an exec instance.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExecProcess {
-    /// Has a terminal.
+    /// Whether the process has a pseudo-terminal.
     pub tty: bool,
-    /// Executable.
+    /// Executable to run.
     pub entrypoint: String,
-    /// Its arguments.
+    /// Arguments to the executable.
     pub arguments: Vec<String>,
-    /// Has all capabilities.
+    /// Whether the process has all capabilities.
     pub privileged: bool,
-    /// User asked for.
+    /// Requested user.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub user: String,
 }

@@ -3,31 +3,36 @@
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Why filters are refused.
+/// The error returned for an invalid `filters` parameter.
 #[derive(Debug, thiserror::Error)]
 pub enum FilterError {
-    /// Not the JSON that is expected.
+    /// The parameter is not JSON of the expected shape.
     #[error("invalid filter: {0}")]
     Malformed(#[source] serde_json::Error),
-    /// A filter that this request does not know.
+    /// The endpoint does not support this filter.
     #[error("invalid filter '{0}'")]
     Unknown(String),
-    /// A value that the filter cannot have.
+    /// The value is invalid for the filter.
     #[error("invalid filter '{name}={value}'")]
     BadValue {
-        /// Filter.
+        /// Filter name.
         name: String,
-        /// Value.
+        /// The rejected value.
         value: String,
     },
 }
 
-/// Filters by name. All names must match, and of each name one value (of labels: all values).
+/// A set of named filters, all of which must match. A filter matches if any of its values does, except that
+/// labels must all match.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filters(BTreeMap<String, BTreeSet<String>>);
 
 impl Filters {
-    /// Parses the parameter; empty text means no filter.
+    /// Parses the `filters` parameter. An empty string means no filters.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FilterError::Malformed`] if `text` is not JSON in either supported form.
     pub fn parse(text: &str) -> Result<Self, FilterError> {
         #[derive(Deserialize)]
         #[serde(untagged)]
@@ -49,12 +54,12 @@ impl Filters {
         Ok(Self(raw.unwrap_or_default().into_iter().map(|(name, set)| (name, values(set))).collect()))
     }
 
-    /// Adds one value.
+    /// Adds `value` to the filter `name`.
     pub fn add(&mut self, name: &str, value: &str) {
         self.0.entry(name.to_owned()).or_default().insert(value.to_owned());
     }
 
-    /// Writes the parameter.
+    /// Serializes the filters as the value of the `filters` parameter.
     pub fn to_json(&self) -> String {
         let sets: BTreeMap<&String, BTreeMap<&String, bool>> = self
             .0
@@ -64,7 +69,11 @@ impl Filters {
         serde_json::to_string(&sets).unwrap_or_default()
     }
 
-    /// Refuses names that are not in `known`.
+    /// Checks that only supported filters are used.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FilterError::Unknown`] for the first name that is not in `known`.
     pub fn only(self, known: &[&str]) -> Result<Self, FilterError> {
         match self.0.keys().find(|name| !known.contains(&name.as_str())) {
             Some(name) => Err(FilterError::Unknown(name.clone())),
@@ -72,37 +81,41 @@ impl Filters {
         }
     }
 
-    /// Whether there is none.
+    /// Returns whether no filters are set.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether the filter was given.
+    /// Returns whether the filter `name` has any values.
     pub fn has(&self, name: &str) -> bool {
         self.0.get(name).is_some_and(|set| !set.is_empty())
     }
 
-    /// The values of one filter.
+    /// Iterates over the values of the filter `name`.
     pub fn values<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
         self.0.get(name).into_iter().flatten().map(String::as_str)
     }
 
-    /// The one value of a filter.
+    /// Returns the first value of the filter `name`, in sorted order.
     pub fn one(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.first().map(String::as_str)
     }
 
-    /// All names with their values.
+    /// Iterates over all filter names and their values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, impl Iterator<Item = &str>)> {
         self.0.iter().map(|(name, set)| (name.as_str(), set.iter().map(String::as_str)))
     }
 
-    /// The filters as plain lists, for crates that do not know this one.
+    /// Converts the filters to plain lists, for crates that do not depend on this one.
     pub fn to_lists(&self) -> BTreeMap<String, Vec<String>> {
         self.0.iter().map(|(name, set)| (name.clone(), set.iter().cloned().collect())).collect()
     }
 
-    /// A yes-or-no filter.
+    /// Returns the value of a boolean filter, or `None` if it is not set.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FilterError::BadValue`] if the filter has no boolean value, or has both true and false.
     pub fn flag(&self, name: &str) -> Result<Option<bool>, FilterError> {
         if !self.0.contains_key(name) {
             return Ok(None);
@@ -111,7 +124,7 @@ impl Filters {
         match (has(["1", "true"]), has(["0", "false"])) {
             (true, false) => Ok(Some(true)),
             (false, true) => Ok(Some(false)),
-            // None of them, or both.
+            // Neither true nor false was given, or both were.
             _ => {
                 let value = self.values(name).collect::<Vec<_>>().join(" ");
                 Err(FilterError::BadValue { name: name.to_owned(), value })
@@ -119,22 +132,22 @@ impl Filters {
         }
     }
 
-    /// Whether `text` equals one of the values, or there is no such filter.
+    /// Returns whether the filter is unset or `text` equals one of its values.
     pub fn exact(&self, name: &str, text: &str) -> bool {
         !self.has(name) || self.values(name).any(|value| value == text)
     }
 
-    /// Whether `text` contains one of the values, or there is no such filter.
+    /// Returns whether the filter is unset or `text` contains one of its values.
     pub fn part(&self, name: &str, text: &str) -> bool {
         !self.has(name) || self.values(name).any(|value| text.contains(value))
     }
 
-    /// Whether `text` begins with one of the values, or there is no such filter.
+    /// Returns whether the filter is unset or `text` starts with one of its values.
     pub fn prefix(&self, name: &str, text: &str) -> bool {
         !self.has(name) || self.values(name).any(|value| text.starts_with(value))
     }
 
-    /// Whether the labels fit all of `label` (`key` or `key=value`) and none of `label!`.
+    /// Returns whether `labels` match every `label` filter (`key` or `key=value`) and no `label!` filter.
     pub fn labels(&self, labels: &BTreeMap<String, String>) -> bool {
         let fits = |wanted: &str| match wanted.split_once('=') {
             Some((key, value)) => labels.get(key).is_some_and(|have| have == value),

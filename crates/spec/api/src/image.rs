@@ -1,4 +1,4 @@
-//! Images: the answers to list, inspect, history, delete, load and prune.
+//! Response types for the image endpoints.
 
 use crate::container::GraphDriver;
 use gantry_model::nullable;
@@ -6,34 +6,34 @@ use gantry_model::platform::Platform;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// One image of `GET /images/json`.
+/// An entry in the response of `GET /images/json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ImageSummary {
-    /// Containers that use it; -1: not counted.
+    /// Number of containers that use the image; -1 if not computed.
     pub containers: i64,
-    /// Seconds since 1970.
+    /// Creation time as a Unix timestamp in seconds.
     pub created: i64,
-    /// `sha256:…`.
+    /// Image ID as `sha256:…`.
     pub id: String,
-    /// Labels.
+    /// User-defined key-value metadata.
     pub labels: Option<BTreeMap<String, String>>,
-    /// Always empty.
+    /// Parent image ID. Always empty.
     pub parent_id: String,
-    /// `name@sha256:…`.
+    /// Digest references as `name@sha256:…`.
     #[serde(deserialize_with = "nullable")]
     pub repo_digests: Vec<String>,
-    /// `name:tag`.
+    /// Tag references as `name:tag`.
     #[serde(deserialize_with = "nullable")]
     pub repo_tags: Vec<String>,
-    /// Bytes shared with others; -1: not counted.
+    /// Bytes shared with other images; -1 if not computed.
     pub shared_size: i64,
-    /// Bytes.
+    /// Total size in bytes.
     pub size: i64,
-    /// The same (API before 1.44).
+    /// Copy of `size` for API versions before 1.44.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub virtual_size: Option<i64>,
-    /// The images for all platforms, if they were asked for.
+    /// Per-platform manifests, if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub manifests: Option<Vec<ImageManifest>>,
 }
@@ -45,15 +45,15 @@ pub struct ImageManifest {
     /// Digest of the manifest.
     #[serde(rename = "ID")]
     pub id: String,
-    /// The manifest, as an index describes it.
+    /// OCI descriptor of the manifest.
     pub descriptor: serde_json::Value,
-    /// Whether the image is whole on this node.
+    /// Whether all of the image's content is present on this node.
     pub available: bool,
-    /// Its size.
+    /// Disk usage on this node.
     pub size: ManifestSize,
-    /// `image`.
+    /// Manifest kind: `image`.
     pub kind: String,
-    /// What only images have.
+    /// Image-specific details.
     pub image_data: ImageData,
 }
 
@@ -61,21 +61,21 @@ pub struct ImageManifest {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ManifestSize {
-    /// Bytes of all that this node has of it.
+    /// Total bytes stored on this node.
     pub total: i64,
-    /// Bytes of its documents and packed layers.
+    /// Size of the metadata and compressed layers in bytes.
     pub content: i64,
 }
 
-/// What only images have among the manifests of an index.
+/// The image-specific details of a manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ImageData {
-    /// The platform.
+    /// Platform that the image runs on.
     pub platform: Platform,
-    /// Ids of the containers that use it.
+    /// IDs of the containers that use the image.
     pub containers: Vec<String>,
-    /// Its size.
+    /// Size of the unpacked layers.
     pub size: UnpackedSize,
 }
 
@@ -83,57 +83,57 @@ pub struct ImageData {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UnpackedSize {
-    /// Bytes of the files in all layers.
+    /// Total size of the files in all layers, in bytes.
     pub unpacked: i64,
 }
 
-/// Answer of `GET /images/{name}/json`.
+/// Response of `GET /images/{name}/json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ImageInspect {
-    /// `sha256:…`.
+    /// Image ID as `sha256:…`.
     pub id: String,
-    /// `name:tag`.
+    /// Tag references as `name:tag`.
     #[serde(deserialize_with = "nullable")]
     pub repo_tags: Vec<String>,
-    /// `name@sha256:…`.
+    /// Digest references as `name@sha256:…`.
     #[serde(deserialize_with = "nullable")]
     pub repo_digests: Vec<String>,
-    /// Always empty.
+    /// Parent image ID. Always empty.
     pub parent: String,
-    /// Comment.
+    /// Message set when the image was committed or imported.
     pub comment: String,
-    /// RFC 3339.
+    /// Creation time (RFC 3339).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
-    /// Always empty.
+    /// Docker version that built the image. Always empty.
     pub docker_version: String,
-    /// Author.
+    /// Image author.
     pub author: String,
     /// The image's container configuration.
     pub config: serde_json::Value,
-    /// `amd64` and so on.
+    /// CPU architecture, such as `amd64`.
     pub architecture: String,
     /// Variant of the architecture.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub variant: String,
-    /// `linux`.
+    /// Operating system, such as `linux`.
     pub os: String,
-    /// Bytes.
+    /// Total size in bytes.
     pub size: i64,
-    /// The same (API before 1.44).
+    /// Copy of `size` for API versions before 1.44.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub virtual_size: Option<i64>,
-    /// Where the layers are.
+    /// Storage driver details for the layers.
     #[serde(deserialize_with = "nullable")]
     pub graph_driver: GraphDriver,
-    /// Layers.
+    /// Layers of the root file system.
     #[serde(rename = "RootFS", deserialize_with = "nullable")]
     pub root_fs: RootFs,
-    /// Local facts.
+    /// Node-local metadata.
     #[serde(deserialize_with = "nullable")]
     pub metadata: ImageMetadata,
-    /// The images for all platforms, if they were asked for.
+    /// Per-platform manifests, if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub manifests: Option<Vec<ImageManifest>>,
 }
@@ -142,18 +142,18 @@ pub struct ImageInspect {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RootFs {
-    /// `layers`.
+    /// Root file system type: `layers`.
     pub r#type: String,
-    /// diff ids, the lowest first.
+    /// Layer diff IDs, base layer first.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub layers: Vec<String>,
 }
 
-/// Local facts of an image.
+/// Node-local image metadata.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ImageMetadata {
-    /// RFC 3339.
+    /// Time at which the image was last tagged (RFC 3339).
     pub last_tag_time: String,
 }
 
@@ -161,17 +161,17 @@ pub struct ImageMetadata {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HistoryEntry {
-    /// Comment.
+    /// Comment recorded for the step.
     pub comment: String,
-    /// Seconds since 1970.
+    /// Creation time as a Unix timestamp in seconds.
     pub created: i64,
-    /// Command that made it.
+    /// Command that created the layer.
     pub created_by: String,
-    /// Image id, or `<missing>`.
+    /// Image ID, or `<missing>`.
     pub id: String,
-    /// Bytes.
+    /// Layer size in bytes.
     pub size: i64,
-    /// Tags.
+    /// Tags that refer to this entry's image.
     pub tags: Option<Vec<String>>,
 }
 
@@ -179,7 +179,7 @@ pub struct HistoryEntry {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ImageDeleted {
-    /// Name that was taken away.
+    /// Reference that was removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub untagged: Option<String>,
     /// Image that was deleted.
@@ -187,47 +187,47 @@ pub struct ImageDeleted {
     pub deleted: Option<String>,
 }
 
-/// Answer of `POST /images/prune`.
+/// Response of `POST /images/prune`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ImagesPruned {
-    /// What went; null when nothing.
+    /// Untagged and deleted images; null if there were none.
     pub images_deleted: Option<Vec<ImageDeleted>>,
-    /// Bytes.
+    /// Disk space reclaimed, in bytes.
     pub space_reclaimed: u64,
 }
 
-/// Answer of `GET /distribution/{name}/json`.
+/// Response of `GET /distribution/{name}/json`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DistributionInspect {
-    /// The manifest in the registry.
+    /// Descriptor of the manifest in the registry.
     pub descriptor: Descriptor,
     /// Platforms of the image.
     #[serde(deserialize_with = "nullable")]
     pub platforms: Vec<DistributionPlatform>,
 }
 
-/// A document in a registry.
+/// An OCI content descriptor.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Descriptor {
     /// Media type.
     #[serde(rename = "mediaType")]
     pub media_type: String,
-    /// Digest.
+    /// Content digest.
     pub digest: String,
-    /// Bytes.
+    /// Content size in bytes.
     pub size: i64,
 }
 
-/// A platform in lower-case keys.
+/// A platform in OCI format, with lowercase keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DistributionPlatform {
-    /// `amd64` and so on.
+    /// CPU architecture, such as `amd64`.
     pub architecture: String,
-    /// `linux`.
+    /// Operating system, such as `linux`.
     pub os: String,
     /// Variant of the architecture.
     #[serde(skip_serializing_if = "String::is_empty")]

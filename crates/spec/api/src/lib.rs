@@ -1,21 +1,34 @@
-//! The Docker Engine API on the wire: its types, its errors, its versions, its queries and its streams.
+//! Wire formats of the Docker Engine API: bodies, errors, versions, queries and streams.
 //!
-//! Pure: no I/O. Types serialise as Docker 28 writes them (exact key names, explicit nulls, empty lists and
-//! zero values) and read leniently, so the daemon and the command line share them. `gantry_model` defines
-//! what a container, a network or a service *is asked to be*. This crate has the answers.
+//! Types serialize exactly as Docker 28 does (key names, explicit nulls, empty lists and zero values) and
+//! deserialize leniently, so the daemon and the CLI can share them. The specs of containers, networks and
+//! services are defined in `gantry_model`. This crate adds the requests and responses around them, and
+//! performs no I/O.
 //!
-//! | module | what |
+//! | Module | Contents |
 //! |---|---|
-//! | [`version`] | API versions, negotiation, the `/v1.NN` prefix |
-//! | [`query`], [`filters`], [`time`] | query strings, the `filters` parameter, times in queries and answers |
-//! | [`error`], [`auth`] | the error body; registry credentials in headers |
-//! | [`progress`], [`stdcopy`] | JSON progress messages; the framing of attached output |
-//! | [`config`] | what a container is asked to be, read and written |
-//! | [`container`], [`exec`], [`stats`] | containers |
-//! | [`image`], [`network`], [`volume`] | images, networks, volumes |
-//! | [`task`] | tasks of services |
-//! | [`migration`] | taking over from Docker |
-//! | [`system`], [`event`] | version, info, disk usage, events |
+//! | [`version`] | API versions, negotiation and the `/v1.NN` prefix |
+//! | [`query`], [`filters`], [`time`] | Query strings, the `filters` parameter and time formats |
+//! | [`error`], [`auth`] | Error bodies and registry credentials |
+//! | [`progress`], [`stdcopy`] | JSON progress messages and multiplexed output streams |
+//! | [`config`] | Container configuration and its conversion to and from specs |
+//! | [`container`], [`exec`], [`stats`] | Containers, exec instances and statistics |
+//! | [`image`], [`network`], [`volume`] | Images, networks and volumes |
+//! | [`task`] | Service tasks |
+//! | [`system`], [`event`] | Version, info, disk usage and events |
+//! | [`artifact`], [`build`], [`migration`], [`signature`] | Gantry extensions |
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_api::query::Query;
+//! use gantry_api::version::{ApiVersion, split_path};
+//!
+//! let (version, path) = split_path("/v1.47/containers/json");
+//! assert_eq!(version, Some(ApiVersion::v1(47)));
+//! assert_eq!(path, "/containers/json");
+//! assert!(Query::parse("all=1&limit=5").flag("all"));
+//! ```
 
 pub mod artifact;
 pub mod auth;

@@ -1,6 +1,6 @@
-//! A migration from Docker (docs/switching.md). These endpoints are Gantry's own.
+//! Gantry-specific endpoints for migrating from Docker (docs/switching.md).
 //!
-//! | request | body | answer |
+//! | Request | Body | Response |
 //! |---|---|---|
 //! | `POST /gantry/migration/plan` | [`Request`] | [`Plan`] |
 //! | `POST /gantry/migration` | [`Request`] | progress messages |
@@ -15,64 +15,65 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-/// Which Docker is taken over, and how. Paths are those of the daemon's machine. It holds secrets, so it can't be printed.
+/// The source and options of a migration from Docker. Paths refer to the daemon's host. The request contains
+/// secrets and is never logged.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 #[schemars(rename = "MigrationRequest")]
 pub struct Request {
-    /// Docker's socket; `None`: the usual one.
+    /// Path of Docker's socket. Defaults to the standard location.
     pub socket: Option<PathBuf>,
-    /// The folder of a stopped Docker; `None`: the usual one.
+    /// Data root of a stopped Docker daemon. Defaults to the standard location.
     pub data_root: Option<PathBuf>,
-    /// The folder of Docker's containerd; `None`: it is looked for.
+    /// Root directory of Docker's containerd. Detected automatically if unset.
     pub containerd_root: Option<PathBuf>,
-    /// Names of things that stay with Docker.
+    /// Names of objects to exclude from the migration.
     pub skip: Vec<String>,
-    /// Whether a swarm's services are taken over; `None`: yes, if this is its only node.
+    /// Whether to migrate swarm services. Defaults to true for a single-node swarm.
     pub services: Option<bool>,
-    /// The content of secrets in base64, by name.
+    /// Base64-encoded secret values, keyed by name.
     pub secrets: BTreeMap<String, String>,
 }
 
-/// What a migration would do.
+/// A preview of a migration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 #[schemars(rename = "MigrationPlan")]
 pub struct Plan {
-    /// The Docker that was found, in words.
+    /// Description of the detected Docker installation.
     pub source: String,
-    /// Its things.
+    /// Objects found in the Docker installation.
     pub items: Vec<Item>,
-    /// Bytes that the copies need.
+    /// Disk space required for the copies, in bytes.
     pub needed: u64,
-    /// Bytes that Gantry's disk has.
+    /// Free space on Gantry's disk, in bytes.
     pub room: u64,
-    /// Names of the secrets whose content must be given.
+    /// Names of the secrets whose values must be supplied.
     pub secrets: Vec<String>,
-    /// What will be different.
+    /// Differences to expect after the migration.
     pub notes: Vec<String>,
-    /// What stands in the way. Nothing is done while there is any.
+    /// Blocking problems. The migration cannot start until all are resolved.
     pub obstacles: Vec<String>,
 }
 
-/// One of Docker's things.
+/// A Docker object in a migration plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 #[schemars(rename = "MigrationItem")]
 pub struct Item {
-    /// What it is.
+    /// Object type.
     pub kind: Kind,
-    /// Its name.
+    /// Object name.
     pub name: String,
-    /// Bytes: of a volume all, of the others those that are copied.
+    /// Size in bytes: the total for a volume, or the amount to copy for other objects.
     pub size: Option<u64>,
-    /// What becomes of it, in words.
+    /// Description of the planned action.
     pub action: String,
-    /// About how many seconds it does not run, if it runs now. The time that its program needs to start comes on top.
+    /// Estimated downtime in seconds, if the object is running. Excludes the application's own startup time.
     pub away: Option<u64>,
 }
 
-/// The kinds of things, in the order of a plan.
+/// Object types, in the order in which a plan lists them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "MigrationKind")]
@@ -81,15 +82,15 @@ pub enum Kind {
     Image,
     /// A volume.
     Volume,
-    /// A network of the machine or the swarm.
+    /// A local or swarm network.
     Network,
-    /// A config of the swarm.
+    /// A swarm config.
     Config,
-    /// A secret of the swarm.
+    /// A swarm secret.
     Secret,
-    /// A service of the swarm.
+    /// A swarm service.
     Service,
-    /// A container outside services.
+    /// A standalone container.
     Container,
 }
 
@@ -99,23 +100,23 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Where a migration stands.
+/// The status of a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 #[schemars(rename = "MigrationStatus")]
 pub struct Status {
-    /// The phase.
+    /// Current phase.
     pub phase: Phase,
-    /// When it began.
+    /// Start time.
     #[schemars(with = "gantry_model::time::Time")]
     pub since: Timestamp,
-    /// Docker's folder.
+    /// Docker's data root.
     pub data_root: PathBuf,
-    /// Number of containers that were taken over.
+    /// Number of migrated containers.
     pub containers: usize,
-    /// Number of volumes.
+    /// Number of migrated volumes.
     pub volumes: usize,
-    /// Number of services.
+    /// Number of migrated services.
     pub services: usize,
 }
 
@@ -124,14 +125,14 @@ pub struct Status {
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "MigrationPhase")]
 pub enum Phase {
-    /// Docker is being stopped, and Gantry starts everything.
+    /// Docker is being stopped, and Gantry is starting the workloads.
     Switching,
-    /// Gantry runs everything, and Docker's data are there for the way back.
+    /// Gantry runs the workloads. Docker's data is retained for rollback.
     Switched,
-    /// Docker is getting everything back.
+    /// The migration is being rolled back to Docker.
     Returning,
     /// The volumes are being moved, and Docker's data removed.
     Finishing,
-    /// There is no way back.
+    /// The migration is complete and can no longer be rolled back.
     Finished,
 }

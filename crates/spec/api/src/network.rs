@@ -1,4 +1,4 @@
-//! Networks: the answers to list, inspect, create and prune.
+//! Request and response types for the network endpoints.
 
 use gantry_model::network::{ConfigFrom, Ipam, NetworkSpec};
 use gantry_model::nullable;
@@ -9,67 +9,67 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, remote = "Self")]
 pub struct NetworkCreateBody {
-    /// What the network is to be.
+    /// Network spec, flattened into the body.
     #[serde(flatten, skip_deserializing)]
     pub spec: NetworkSpec,
-    /// Ignored: names are unique always.
+    /// Ignored, because network names are always unique.
     #[serde(rename = "CheckDuplicate", skip_serializing_if = "Option::is_none")]
     pub check_duplicate: Option<bool>,
 }
 
 gantry_model::flatten_fields!(NetworkCreateBody: spec);
 
-/// Answer of `POST /networks/create`.
+/// Response of `POST /networks/create`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkCreateResponse {
-    /// Id.
+    /// ID of the new network.
     pub id: String,
-    /// What was ignored.
+    /// Warning about ignored settings.
     pub warning: String,
 }
 
-/// A network in list and inspect.
+/// A network, as returned by the list and inspect endpoints.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkInspect {
-    /// Name.
+    /// Network name.
     pub name: String,
-    /// Id.
+    /// Network ID.
     pub id: String,
-    /// RFC 3339.
+    /// Creation time (RFC 3339).
     pub created: String,
-    /// `local` or `swarm`.
+    /// Network scope: `local` or `swarm`.
     pub scope: String,
-    /// Driver.
+    /// Network driver name.
     pub driver: String,
-    /// Has IPv4 addresses.
+    /// Whether IPv4 is enabled.
     #[serde(rename = "EnableIPv4")]
     pub enable_ipv4: bool,
-    /// Has IPv6 addresses.
+    /// Whether IPv6 is enabled.
     #[serde(rename = "EnableIPv6")]
     pub enable_ipv6: bool,
-    /// Addresses.
+    /// IP address management settings.
     #[serde(rename = "IPAM", deserialize_with = "nullable")]
     pub ipam: NetworkIpam,
-    /// No way out.
+    /// Whether the network is isolated from external networks.
     pub internal: bool,
-    /// Containers outside services may join.
+    /// Whether standalone containers may attach.
     pub attachable: bool,
-    /// The routing mesh's network.
+    /// Whether this is the routing mesh network.
     pub ingress: bool,
-    /// Template that it follows.
+    /// Configuration-only network that provides this network's configuration.
     #[serde(deserialize_with = "nullable")]
     pub config_from: ConfigFrom,
-    /// Only a template.
+    /// Whether this is a configuration-only network.
     pub config_only: bool,
-    /// By container id (inspect only).
+    /// Endpoints, keyed by container ID (inspect only).
     #[serde(deserialize_with = "nullable")]
     pub containers: BTreeMap<String, EndpointResource>,
-    /// Options of the driver.
+    /// Driver-specific options.
     #[serde(deserialize_with = "nullable")]
     pub options: BTreeMap<String, String>,
-    /// Labels.
+    /// User-defined key-value metadata.
     #[serde(deserialize_with = "nullable")]
     pub labels: BTreeMap<String, String>,
     /// Nodes of an overlay network.
@@ -80,15 +80,15 @@ pub struct NetworkInspect {
     pub services: Option<BTreeMap<String, ServiceInfo>>,
 }
 
-/// Addresses of a network, with the nulls that Docker writes.
+/// A network's IPAM settings, serialized with the same nulls as Docker.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkIpam {
-    /// Driver.
+    /// IPAM driver name.
     pub driver: String,
     /// Options; null when there are none.
     pub options: Option<BTreeMap<String, String>>,
-    /// Subnets.
+    /// Per-subnet settings.
     #[serde(deserialize_with = "nullable")]
     pub config: Vec<gantry_model::network::IpamConfig>,
 }
@@ -102,7 +102,7 @@ impl From<&Ipam> for NetworkIpam {
 }
 
 impl NetworkInspect {
-    /// The part that comes from the specification.
+    /// Builds a response from a network spec, without containers, peers or services.
     pub fn from_spec(id: &str, created: &str, spec: &NetworkSpec) -> Self {
         Self {
             name: spec.name.clone(),
@@ -125,21 +125,21 @@ impl NetworkInspect {
     }
 }
 
-/// A container's place in a network.
+/// A container's endpoint on a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EndpointResource {
     /// Container name.
     pub name: String,
-    /// Endpoint id.
+    /// Endpoint ID.
     #[serde(rename = "EndpointID")]
     pub endpoint_id: String,
     /// MAC address.
     pub mac_address: String,
-    /// `172.17.0.2/16`.
+    /// IPv4 address in CIDR notation, such as `172.17.0.2/16`.
     #[serde(rename = "IPv4Address")]
     pub ipv4_address: String,
-    /// Address with its prefix.
+    /// IPv6 address in CIDR notation.
     #[serde(rename = "IPv6Address")]
     pub ipv6_address: String,
 }
@@ -150,7 +150,7 @@ pub struct EndpointResource {
 pub struct PeerInfo {
     /// Node name.
     pub name: String,
-    /// Address of the tunnel's end.
+    /// Tunnel endpoint address.
     #[serde(rename = "IP")]
     pub ip: String,
 }
@@ -159,16 +159,16 @@ pub struct PeerInfo {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceInfo {
-    /// Virtual address.
+    /// Virtual IP address.
     #[serde(rename = "VIP")]
     pub vip: String,
     /// Published ports.
     #[serde(deserialize_with = "nullable")]
     pub ports: Vec<String>,
-    /// Always 0.
+    /// Local load balancer index. Always 0.
     #[serde(rename = "LocalLBIndex")]
     pub local_lb_index: i64,
-    /// Its tasks.
+    /// The service's tasks on this network.
     #[serde(deserialize_with = "nullable")]
     pub tasks: Vec<ServiceTask>,
 }
@@ -179,22 +179,22 @@ pub struct ServiceInfo {
 pub struct ServiceTask {
     /// Task name.
     pub name: String,
-    /// Endpoint id.
+    /// Endpoint ID.
     #[serde(rename = "EndpointID")]
     pub endpoint_id: String,
-    /// Address.
+    /// The task's IP address on the network.
     #[serde(rename = "EndpointIP")]
     pub endpoint_ip: String,
-    /// More.
+    /// Additional key-value details.
     #[serde(deserialize_with = "nullable")]
     pub info: BTreeMap<String, String>,
 }
 
-/// Answer of `POST /networks/prune`.
+/// Response of `POST /networks/prune`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworksPruned {
-    /// Names; null when there were none.
+    /// Names of the removed networks; null if there were none.
     pub networks_deleted: Option<Vec<String>>,
 }
 

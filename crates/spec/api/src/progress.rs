@@ -1,4 +1,4 @@
-//! Progress messages: one JSON object a line, as pull, push, load and import stream them.
+//! Progress messages for pull, push, load and import, streamed as one JSON object per line.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,62 +7,62 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct JsonMessage {
-    /// Text printed as it is.
+    /// Text for the client to print verbatim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stream: Option<String>,
-    /// What happens.
+    /// Description of the current operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<String>,
-    /// How far.
+    /// Numeric progress.
     #[serde(rename = "progressDetail", skip_serializing_if = "Option::is_none")]
     pub progress_detail: Option<ProgressDetail>,
-    /// How far, drawn for clients that cannot.
+    /// Prerendered progress bar, for clients that do not draw their own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<String>,
-    /// What it is about (a layer's short id, a tag).
+    /// Subject of the message, such as a short layer ID or a tag.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// The failure that ends the stream.
+    /// Error that terminates the stream.
     #[serde(rename = "errorDetail", skip_serializing_if = "Option::is_none")]
     pub error_detail: Option<ErrorDetail>,
-    /// The same for old clients.
+    /// Copy of the error message for older clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The result for programs (image id, digest).
+    /// Machine-readable result, such as an image ID or digest.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub aux: Option<serde_json::Value>,
 }
 
-/// Bytes done and to do; `{}` when there is nothing to count.
+/// Progress in bytes. Serializes as `{}` if there are no counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProgressDetail {
-    /// Done.
+    /// Bytes processed so far.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub current: Option<u64>,
-    /// To do.
+    /// Total number of bytes, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub total: Option<u64>,
 }
 
-/// A failure.
+/// An error in a progress stream.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ErrorDetail {
     /// Exit code of a build step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<i64>,
-    /// The reason.
+    /// Error message.
     pub message: String,
 }
 
 impl JsonMessage {
-    /// A line of status about nothing in particular.
+    /// Creates a general status message.
     pub fn status(text: impl Into<String>) -> Self {
         Self { status: Some(text.into()), ..Self::default() }
     }
 
-    /// A line of status about one thing.
+    /// Creates a status message for the object `id`.
     pub fn about(id: impl Into<String>, text: impl Into<String>) -> Self {
         Self {
             id: Some(id.into()),
@@ -72,7 +72,7 @@ impl JsonMessage {
         }
     }
 
-    /// A count of bytes about one thing.
+    /// Creates a progress message with byte counts for the object `id`.
     pub fn count(id: impl Into<String>, text: impl Into<String>, current: u64, total: Option<u64>) -> Self {
         Self {
             id: Some(id.into()),
@@ -83,12 +83,12 @@ impl JsonMessage {
         }
     }
 
-    /// Text that clients print as it is.
+    /// Creates a message that clients print verbatim.
     pub fn stream(text: impl Into<String>) -> Self {
         Self { stream: Some(text.into()), ..Self::default() }
     }
 
-    /// The failure that ends a stream.
+    /// Creates the error message that terminates a stream.
     pub fn failure(message: impl Into<String>) -> Self {
         let message = message.into();
         Self {
@@ -98,12 +98,12 @@ impl JsonMessage {
         }
     }
 
-    /// A value for programs.
+    /// Creates a message with a machine-readable result.
     pub fn aux(value: serde_json::Value) -> Self {
         Self { aux: Some(value), ..Self::default() }
     }
 
-    /// The line on the wire, with Docker's CRLF.
+    /// Serializes the message as one line, terminated by CRLF as in Docker.
     pub fn to_line(&self) -> Vec<u8> {
         let mut line = serde_json::to_vec(self).unwrap_or_default();
         line.extend_from_slice(b"\r\n");
@@ -126,7 +126,7 @@ fn bar(current: u64, total: Option<u64>) -> String {
     )
 }
 
-/// Prints bytes as Docker's command line does: four digits at most, decimal units.
+/// Formats a byte count like the Docker CLI, with decimal units and at most four significant digits.
 pub fn human_size(bytes: u64) -> String {
     let units = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     let mut value = bytes as f64;

@@ -1,38 +1,38 @@
-//! Query strings as Go's `net/url` and Docker's handlers read them.
+//! Query string parsing, compatible with Go's `net/url` and Docker's handlers.
 
 use crate::filters::{FilterError, Filters};
 use percent_encoding::percent_decode_str;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Why a parameter is refused.
+/// The error returned for a missing or invalid query parameter.
 #[derive(Debug, thiserror::Error)]
 pub enum QueryError {
     /// A number was expected.
-    #[error("invalid value {value:?} of parameter {name}: expected a whole number")]
+    #[error("invalid value {value:?} for parameter {name}: expected an integer")]
     NotNumber {
-        /// Parameter.
+        /// Parameter name.
         name: String,
-        /// What came.
+        /// The rejected value.
         value: String,
     },
-    /// Yes or no was expected.
-    #[error("invalid value {value:?} of parameter {name}: expected true or false")]
+    /// A boolean was expected.
+    #[error("invalid value {value:?} for parameter {name}: expected true or false")]
     NotSwitch {
-        /// Parameter.
+        /// Parameter name.
         name: String,
-        /// What came.
+        /// The rejected value.
         value: String,
     },
     /// JSON was expected.
-    #[error("invalid value of parameter {name}: {source}")]
+    #[error("invalid value for parameter {name}: {source}")]
     NotJson {
-        /// Parameter.
+        /// Parameter name.
         name: String,
-        /// What the parser says.
+        /// The underlying parse error.
         source: serde_json::Error,
     },
-    /// A needed parameter is absent.
+    /// A required parameter is missing.
     #[error("parameter {0} is missing")]
     Missing(String),
     /// The filters are malformed.
@@ -40,7 +40,8 @@ pub enum QueryError {
     Filters(#[from] FilterError),
 }
 
-/// The parameters of a request, in their order; a name may occur several times. Clones share what was asked for.
+/// A request's query parameters, in order and possibly with repeated names. Clones share the record of which
+/// parameters have been read.
 #[derive(Debug, Clone, Default)]
 pub struct Query(Arc<[Parameter]>);
 
@@ -59,7 +60,7 @@ impl Parameter {
 }
 
 impl Query {
-    /// Parses the part behind `?`. Malformed escapes stay as they are.
+    /// Parses a query string without its leading `?`. Malformed escapes are left unchanged.
     pub fn parse(text: &str) -> Self {
         let decode = |part: &str| {
             let spaced = part.replace('+', " ");
@@ -72,27 +73,31 @@ impl Query {
         Self(pairs.collect())
     }
 
-    /// The first value, if the parameter is there.
+    /// Returns the parameter's first value, if present.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|parameter| parameter.name == name).map(Parameter::read)
     }
 
-    /// The first value that is not empty.
+    /// Returns the parameter's first value, unless it is empty.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.get(name).filter(|value| !value.is_empty())
     }
 
-    /// The value of a parameter that the request needs.
+    /// Returns the value of a required parameter.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`QueryError::Missing`] if the parameter is absent or empty.
     pub fn required(&self, name: &str) -> Result<&str, QueryError> {
         self.text(name).ok_or_else(|| QueryError::Missing(name.to_owned()))
     }
 
-    /// All values.
+    /// Iterates over all values of a parameter.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |parameter| parameter.name == name).map(Parameter::read)
     }
 
-    /// The names of the values that nobody has asked for. Empty values say nothing, and are left out.
+    /// Returns the names of nonempty parameters that have not been read.
     pub fn unread(&self) -> impl Iterator<Item = &str> {
         let is_unread = |parameter: &&Parameter| {
             !parameter.value.is_empty() && !parameter.is_read.load(Ordering::Relaxed)
@@ -100,20 +105,23 @@ impl Query {
         self.0.iter().filter(is_unread).map(|parameter| parameter.name.as_str())
     }
 
-    /// A switch as Docker reads most of them: absent, empty, `0`, `no`, `false` and `none` are off,
-    /// everything else is on.
+    /// Parses a boolean leniently, like most Docker handlers. Absent, empty, `0`, `no`, `false` and `none`
+    /// are false; anything else is true.
     pub fn flag(&self, name: &str) -> bool {
         let value = self.get(name).unwrap_or("").trim().to_ascii_lowercase();
         !matches!(value.as_str(), "" | "0" | "no" | "false" | "none")
     }
 
-    /// A switch with another default when it is absent. Empty is off.
+    /// Like [`Self::flag`], but returns `default` if the parameter is absent. An empty value is still false.
     pub fn flag_or(&self, name: &str, default: bool) -> bool {
         self.get(name).map_or(default, |_| self.flag(name))
     }
 
-    /// A switch in the cluster's requests, which accept only Go's words for true and false. Absent and empty
-    /// are off.
+    /// Parses a boolean strictly, like Docker's swarm endpoints. Absent and empty values are false.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`QueryError::NotSwitch`] for any other value that Go's `strconv.ParseBool` rejects.
     pub fn strict_flag(&self, name: &str) -> Result<bool, QueryError> {
         match self.get(name).unwrap_or("") {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
@@ -122,7 +130,11 @@ impl Query {
         }
     }
 
-    /// A whole number.
+    /// Parses an integer parameter. Returns `None` if it is absent or empty.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`QueryError::NotNumber`] if the value does not parse as a `T`.
     pub fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, QueryError> {
         match self.text(name) {
             None => Ok(None),
@@ -133,7 +145,12 @@ impl Query {
         }
     }
 
-    /// A JSON value. Go's clients write `null` for a list that they have not set.
+    /// Parses a JSON parameter. Returns `None` if it is absent, empty or `null`, which Go clients send for
+    /// unset lists.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`QueryError::NotJson`] if the value does not deserialize as a `T`.
     pub fn json<T: serde::de::DeserializeOwned>(&self, name: &str) -> Result<Option<T>, QueryError> {
         match self.text(name) {
             None => Ok(None),
@@ -142,7 +159,11 @@ impl Query {
         }
     }
 
-    /// The `filters` parameter.
+    /// Parses the `filters` parameter.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`QueryError::Filters`] if the value is malformed.
     pub fn filters(&self) -> Result<Filters, QueryError> {
         Ok(Filters::parse(self.get("filters").unwrap_or(""))?)
     }
@@ -192,6 +213,6 @@ mod tests {
     #[test]
     fn a_bad_number_is_named() {
         let error = Query::parse("h=tall").number::<u16>("h").unwrap_err().to_string();
-        assert_eq!(error, "invalid value \"tall\" of parameter h: expected a whole number");
+        assert_eq!(error, "invalid value \"tall\" for parameter h: expected an integer");
     }
 }

@@ -1,29 +1,29 @@
-//! `GET /gantry/signatures?name=NAME`: the signatures by which an image meets the node's rule for its name. An image that does
-//! not meet it is an error.
+//! Types for `GET /gantry/signatures?name=NAME`, which lists the signatures that satisfy the node's policy
+//! for an image. The request fails if the image does not satisfy the policy.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An image that may be pulled.
+/// An image that satisfies the signature policy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VerifiedImage {
-    /// The digest that its name leads to.
+    /// Digest that the image name resolves to.
     pub digest: String,
-    /// The pattern of its rule.
+    /// Pattern of the matching policy rule.
     pub rule: String,
-    /// One for each of the rule's signers that has signed.
+    /// One signature for each signer in the rule who signed the image.
     pub signatures: Vec<Signature>,
 }
 
-/// A signature that counts.
+/// A verified signature.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Signature {
-    /// The rule's name for who has made it.
+    /// Signer name, as given in the policy rule.
     pub signer: String,
-    /// `cosign`, `cosign bundle`, `notation JWS` or `notation COSE`.
+    /// Signature format: `cosign`, `cosign bundle`, `notation JWS` or `notation COSE`.
     pub format: String,
-    /// The digest of the index, or of the manifest for the platform.
+    /// Signed digest: that of the index or of the platform's manifest.
     pub signs: String,
 }

@@ -1,55 +1,55 @@
-//! Statistics of a container, one JSON object a second.
+//! Container statistics, streamed as one JSON object per second.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// One reading, with the CPU values of the reading before.
+/// One sample, including the CPU values of the previous sample.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StatsResponse {
     /// Container name with its leading `/`.
     pub name: String,
-    /// Container id.
+    /// Container ID.
     pub id: String,
-    /// What its quality class says, and what it uses of that (only in Gantry).
+    /// The container's QoS class and corresponding usage (Gantry extension).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gantry_class: Option<gantry_model::qos_class::QosClassUsage>,
-    /// RFC 3339.
+    /// Time of this sample (RFC 3339).
     pub read: String,
-    /// RFC 3339.
+    /// Time of the previous sample (RFC 3339).
     pub preread: String,
-    /// Processes.
+    /// Process count and limit.
     pub pids_stats: PidsStats,
-    /// Block devices.
+    /// Block I/O statistics.
     pub blkio_stats: BlkioStats,
-    /// Windows only.
+    /// Number of CPUs (Windows only).
     pub num_procs: u32,
-    /// Windows only.
+    /// Disk I/O statistics (Windows only).
     pub storage_stats: gantry_model::container::Empty,
-    /// CPU now.
+    /// CPU statistics of this sample.
     pub cpu_stats: CpuStats,
-    /// CPU before.
+    /// CPU statistics of the previous sample.
     pub precpu_stats: CpuStats,
-    /// Memory.
+    /// Memory statistics.
     pub memory_stats: MemoryStats,
-    /// By interface.
+    /// Network statistics, keyed by interface name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub networks: BTreeMap<String, NetworkStats>,
 }
 
-/// Processes.
+/// A container's process count and limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PidsStats {
-    /// Now.
+    /// Current number of processes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub current: Option<u64>,
-    /// At most.
+    /// Maximum number of processes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
 }
 
-/// Block devices.
+/// Block I/O statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BlkioStats {
@@ -57,62 +57,62 @@ pub struct BlkioStats {
     pub io_service_bytes_recursive: Option<Vec<BlkioEntry>>,
     /// Operations by device.
     pub io_serviced_recursive: Option<Vec<BlkioEntry>>,
-    /// Always null.
+    /// Queued requests. Always null.
     pub io_queue_recursive: Option<Vec<BlkioEntry>>,
-    /// Always null.
+    /// Request service time. Always null.
     pub io_service_time_recursive: Option<Vec<BlkioEntry>>,
-    /// Always null.
+    /// Request wait time. Always null.
     pub io_wait_time_recursive: Option<Vec<BlkioEntry>>,
-    /// Always null.
+    /// Merged requests. Always null.
     pub io_merged_recursive: Option<Vec<BlkioEntry>>,
-    /// Always null.
+    /// Disk time. Always null.
     pub io_time_recursive: Option<Vec<BlkioEntry>>,
-    /// Always null.
+    /// Transferred sectors. Always null.
     pub sectors_recursive: Option<Vec<BlkioEntry>>,
 }
 
-/// One value of one device.
+/// A block I/O counter for one device and operation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BlkioEntry {
-    /// Device.
+    /// Major device number.
     pub major: u64,
-    /// Device.
+    /// Minor device number.
     pub minor: u64,
-    /// `read`, `write`.
+    /// Operation: `read` or `write`.
     pub op: String,
-    /// Value.
+    /// Number of bytes or operations.
     pub value: u64,
 }
 
-/// CPU.
+/// CPU statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CpuStats {
-    /// Time used.
+    /// CPU time consumed by the container.
     pub cpu_usage: CpuUsage,
-    /// Time of the whole host, nanoseconds.
+    /// Total CPU time of the host, in nanoseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub system_cpu_usage: Option<u64>,
-    /// Processors.
+    /// Number of online CPUs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub online_cpus: Option<u32>,
-    /// Throttling.
+    /// CPU quota throttling counters.
     pub throttling_data: ThrottlingData,
 }
 
-/// CPU time, nanoseconds.
+/// Cumulative CPU time, in nanoseconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CpuUsage {
-    /// All.
+    /// Total CPU time.
     pub total_usage: u64,
-    /// By processor (cgroup v1).
+    /// Time per CPU (cgroup v1 only).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub percpu_usage: Vec<u64>,
-    /// In the kernel.
+    /// Time spent in kernel mode.
     pub usage_in_kernelmode: u64,
-    /// In user code.
+    /// Time spent in user mode.
     pub usage_in_usermode: u64,
 }
 
@@ -120,53 +120,53 @@ pub struct CpuUsage {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ThrottlingData {
-    /// Periods.
+    /// Number of elapsed enforcement periods.
     pub periods: u64,
-    /// Periods in which it was throttled.
+    /// Number of periods in which the container was throttled.
     pub throttled_periods: u64,
-    /// Nanoseconds.
+    /// Total throttled time, in nanoseconds.
     pub throttled_time: u64,
 }
 
-/// Memory, bytes.
+/// Memory statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MemoryStats {
-    /// Now.
+    /// Current usage in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage: Option<u64>,
-    /// Most (cgroup v1).
+    /// Peak usage in bytes (cgroup v1 only).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_usage: Option<u64>,
-    /// The kernel's memory.stat.
+    /// Contents of the cgroup's `memory.stat`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub stats: BTreeMap<String, u64>,
-    /// How often the limit was met (cgroup v1).
+    /// Number of times the limit was hit (cgroup v1 only).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failcnt: Option<u64>,
-    /// Limit, or the host's memory.
+    /// Limit in bytes, or the host's total memory if there is no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
 }
 
-/// One interface.
+/// Statistics for one network interface.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkStats {
-    /// Received.
+    /// Bytes received.
     pub rx_bytes: u64,
-    /// Received.
+    /// Packets received.
     pub rx_packets: u64,
-    /// Received.
+    /// Receive errors.
     pub rx_errors: u64,
-    /// Received.
+    /// Inbound packets dropped.
     pub rx_dropped: u64,
-    /// Sent.
+    /// Bytes sent.
     pub tx_bytes: u64,
-    /// Sent.
+    /// Packets sent.
     pub tx_packets: u64,
-    /// Sent.
+    /// Transmit errors.
     pub tx_errors: u64,
-    /// Sent.
+    /// Outbound packets dropped.
     pub tx_dropped: u64,
 }

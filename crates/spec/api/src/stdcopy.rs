@@ -1,6 +1,7 @@
-//! The framing of attached output without a terminal: `[stream, 0, 0, 0, length (u32, big endian)]` and the bytes.
+//! Docker's multiplexed stream format for output without a TTY. Each frame is the header
+//! `[stream, 0, 0, 0, length (u32, big endian)]` followed by the payload.
 
-/// Which stream a frame is of.
+/// The stream that a frame belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Stream {
@@ -10,20 +11,21 @@ pub enum Stream {
     Stdout = 1,
     /// Standard error.
     Stderr = 2,
-    /// The daemon's own message about a failure.
+    /// An error message from the daemon.
     System = 3,
 }
 
 /// Length of a frame's header.
 pub const HEADER_LEN: usize = 8;
 
-/// The header of a frame with `length` bytes.
+/// Encodes the header for a payload of `length` bytes.
 pub fn header(stream: Stream, length: u32) -> [u8; HEADER_LEN] {
     let [a, b, c, d] = length.to_be_bytes();
     [stream as u8, 0, 0, 0, a, b, c, d]
 }
 
-/// One whole frame. Payloads above 4 GiB do not occur, because callers read in small pieces.
+/// Encodes a complete frame. The payload must be smaller than 4 GiB, which holds because callers read in
+/// small chunks.
 pub fn frame(stream: Stream, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
     let mut out = Vec::with_capacity(HEADER_LEN + payload.len());
@@ -32,21 +34,21 @@ pub fn frame(stream: Stream, payload: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Why bytes are no frames.
+/// The error returned for an invalid frame header.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum DecodeError {
-    /// Not a known stream.
+    /// The stream type is unknown.
     #[error("unrecognized stream: {0}")]
     UnknownStream(u8),
-    /// Longer than any honest frame.
+    /// The payload length exceeds [`MAX_FRAME`].
     #[error("frame of {0} bytes is too long")]
     TooLong(u32),
 }
 
-/// The longest frame that the decoder takes.
+/// Maximum payload length that the decoder accepts, in bytes.
 pub const MAX_FRAME: u32 = 64 << 20;
 
-/// Takes frames out of bytes as they come.
+/// An incremental frame decoder.
 #[derive(Debug, Default)]
 pub struct Decoder {
     buffer: Vec<u8>,
@@ -54,14 +56,18 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// Adds bytes.
+    /// Appends received bytes to the buffer.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.drain(..self.start);
         self.start = 0;
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next whole frame, if it is there.
+    /// Returns the next complete frame, or `None` if more bytes are needed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the header has an unknown stream type or a length above [`MAX_FRAME`].
     pub fn next_frame(&mut self) -> Result<Option<(Stream, Vec<u8>)>, DecodeError> {
         let rest = &self.buffer[self.start..];
         let Some(head) = rest.first_chunk::<HEADER_LEN>() else { return Ok(None) };

@@ -1,4 +1,4 @@
-//! The daemon itself: version, info and disk usage.
+//! Response types for the version, info and disk usage endpoints.
 
 use crate::container::ContainerSummary;
 use crate::image::ImageSummary;
@@ -7,36 +7,36 @@ use gantry_model::nullable;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Answer of `GET /version`.
+/// Response of `GET /version`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VersionResponse {
-    /// Product.
+    /// Product name.
     pub platform: PlatformName,
-    /// Parts.
+    /// Versions of the individual components.
     #[serde(deserialize_with = "nullable")]
     pub components: Vec<Component>,
-    /// Version.
+    /// Daemon version.
     pub version: String,
-    /// Newest API version.
+    /// Highest supported API version.
     pub api_version: String,
-    /// Oldest API version.
+    /// Lowest supported API version.
     #[serde(rename = "MinAPIVersion")]
     pub min_api_version: String,
-    /// Commit.
+    /// Git commit from which the daemon was built.
     pub git_commit: String,
-    /// Compiler; the key is older than Gantry.
+    /// Compiler version. The field name is kept for Docker compatibility.
     pub go_version: String,
-    /// `linux`.
+    /// Operating system: `linux`.
     pub os: String,
-    /// `amd64` and so on.
+    /// CPU architecture, such as `amd64`.
     pub arch: String,
-    /// Kernel.
+    /// Host kernel version.
     pub kernel_version: String,
-    /// Experimental features.
+    /// Whether experimental features are enabled.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub experimental: bool,
-    /// When it was built.
+    /// Time at which the daemon was built.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub build_time: String,
 }
@@ -45,172 +45,172 @@ pub struct VersionResponse {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PlatformName {
-    /// Name.
+    /// Display name of the product.
     pub name: String,
 }
 
-/// One part of the product.
+/// Version information for one component.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Component {
-    /// Name.
+    /// Component name.
     pub name: String,
-    /// Version.
+    /// Component version.
     pub version: String,
-    /// More.
+    /// Additional key-value details.
     #[serde(deserialize_with = "nullable")]
     pub details: BTreeMap<String, String>,
 }
 
-/// Answer of `GET /info`.
+/// Response of `GET /info`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct InfoResponse {
-    /// Identity of this daemon.
+    /// Unique ID of this daemon.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Containers.
+    /// Total number of containers.
     pub containers: u64,
-    /// Of them running.
+    /// Number of running containers.
     pub containers_running: u64,
-    /// Of them paused.
+    /// Number of paused containers.
     pub containers_paused: u64,
-    /// Of them stopped.
+    /// Number of stopped containers.
     pub containers_stopped: u64,
-    /// Images.
+    /// Number of images.
     pub images: u64,
     /// Storage driver.
     pub driver: String,
-    /// Facts of the storage driver.
+    /// Storage driver details as key-value pairs.
     #[serde(deserialize_with = "nullable")]
     pub driver_status: Vec<[String; 2]>,
-    /// Always null.
+    /// Legacy field, always null.
     pub system_status: Option<Vec<[String; 2]>>,
-    /// Plug-ins.
+    /// Available plugins.
     #[serde(deserialize_with = "nullable")]
     pub plugins: PluginsInfo,
-    /// Memory limits work.
+    /// Whether memory limits are supported.
     pub memory_limit: bool,
-    /// Swap limits work.
+    /// Whether swap limits are supported.
     pub swap_limit: bool,
-    /// CFS quotas work.
+    /// Whether the CFS period can be set.
     #[serde(rename = "CpuCfsPeriod")]
     pub cpu_cfs_period: bool,
-    /// CFS quotas work.
+    /// Whether CFS quotas are supported.
     #[serde(rename = "CpuCfsQuota")]
     pub cpu_cfs_quota: bool,
-    /// CPU weights work.
+    /// Whether CPU shares are supported.
     #[serde(rename = "CPUShares")]
     pub cpu_shares: bool,
-    /// CPU sets work.
+    /// Whether cpusets are supported.
     #[serde(rename = "CPUSet")]
     pub cpu_set: bool,
-    /// Limits of processes work.
+    /// Whether PID limits are supported.
     pub pids_limit: bool,
-    /// Forwarding is on.
+    /// Whether IPv4 forwarding is enabled.
     #[serde(rename = "IPv4Forwarding")]
     pub ipv4_forwarding: bool,
-    /// Debug log.
+    /// Whether debug logging is enabled.
     pub debug: bool,
-    /// Open files of the daemon.
+    /// Number of file descriptors that the daemon has open.
     #[serde(rename = "NFd")]
     pub nfd: i64,
-    /// The OOM killer can be turned off.
+    /// Whether the OOM killer can be disabled.
     pub oom_kill_disable: bool,
-    /// Threads of the daemon; the key is older than Gantry.
+    /// Number of daemon threads. The field name is kept for Docker compatibility.
     pub n_goroutines: i64,
-    /// RFC 3339.
+    /// Current system time (RFC 3339).
     pub system_time: String,
-    /// Log driver.
+    /// Default log driver.
     pub logging_driver: String,
-    /// `cgroupfs`.
+    /// Cgroup driver, such as `cgroupfs`.
     pub cgroup_driver: String,
-    /// `1` or `2`.
+    /// Cgroup version: `1` or `2`.
     pub cgroup_version: String,
-    /// Event listeners.
+    /// Number of event listeners.
     pub n_events_listener: i64,
-    /// Kernel.
+    /// Host kernel version.
     pub kernel_version: String,
     /// Name of the distribution.
     pub operating_system: String,
     /// Version of the distribution.
     #[serde(rename = "OSVersion")]
     pub os_version: String,
-    /// `linux`.
+    /// Operating system type: `linux`.
     #[serde(rename = "OSType")]
     pub os_type: String,
-    /// `x86_64` and so on.
+    /// CPU architecture, such as `x86_64`.
     pub architecture: String,
     /// Docker Hub's address.
     pub index_server_address: String,
-    /// Registries.
+    /// Registry mirrors and insecure registries.
     pub registry_config: Option<RegistryConfig>,
-    /// Processors.
+    /// Number of CPUs.
     #[serde(rename = "NCPU")]
     pub ncpu: i64,
-    /// Bytes.
+    /// Total memory in bytes.
     pub mem_total: i64,
-    /// Always null.
+    /// Generic resources. Always null.
     pub generic_resources: Option<Vec<serde_json::Value>>,
-    /// Data folder.
+    /// Data root directory.
     pub docker_root_dir: String,
-    /// Proxy.
+    /// Proxy for HTTP requests.
     pub http_proxy: String,
-    /// Proxy.
+    /// Proxy for HTTPS requests.
     pub https_proxy: String,
-    /// Proxy.
+    /// Hosts that bypass the proxy.
     pub no_proxy: String,
-    /// Host name.
+    /// Hostname of the daemon's host.
     pub name: String,
     /// Labels of the daemon.
     #[serde(deserialize_with = "nullable")]
     pub labels: Vec<String>,
-    /// Experimental features.
+    /// Whether experimental features are enabled.
     pub experimental_build: bool,
     /// Version of the daemon.
     pub server_version: String,
     /// OCI runtimes.
     #[serde(deserialize_with = "nullable")]
     pub runtimes: BTreeMap<String, RuntimeInfo>,
-    /// The default one.
+    /// Name of the default OCI runtime.
     pub default_runtime: String,
-    /// The cluster (Docker API: `swarm.Info`, from `gantry_model`).
+    /// Cluster status (Docker API: `swarm.Info`, from `gantry_model`).
     pub swarm: serde_json::Value,
     /// Always true: containers keep running without the daemon.
     pub live_restore_enabled: bool,
-    /// Empty.
+    /// Default isolation technology. Always empty.
     pub isolation: String,
     /// Executable for `--init`.
     pub init_binary: String,
-    /// Its parts' versions.
+    /// Version reported for the containerd component.
     pub containerd_commit: Commit,
-    /// Its parts' versions.
+    /// Version reported for the OCI runtime.
     pub runc_commit: Commit,
-    /// Its parts' versions.
+    /// Version reported for the init executable.
     pub init_commit: Commit,
-    /// `name=seccomp,profile=builtin`.
+    /// Enabled security features, such as `name=seccomp,profile=builtin`.
     #[serde(deserialize_with = "nullable")]
     pub security_options: Vec<String>,
     /// Default address pools.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub default_address_pools: Vec<AddressPool>,
-    /// Since API 1.49.
+    /// Firewall backend (API 1.49 and later).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub firewall_backend: Option<FirewallInfo>,
-    /// `CDI` folders.
+    /// Directories searched for CDI specs.
     #[serde(rename = "CDISpecDirs", deserialize_with = "nullable")]
     pub cdi_spec_dirs: Vec<String>,
-    /// Devices that files in these folders describe.
+    /// Devices defined by the CDI specs.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub discovered_devices: Vec<DeviceInfo>,
-    /// Whether bridges pass packets to iptables. Nothing here depends on it, but clients before API 1.50 warn
-    /// if it is missing.
+    /// Whether bridged packets pass through iptables. Gantry does not depend on this, but clients before API
+    /// 1.50 warn if the field is missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bridge_nf_iptables: Option<bool>,
-    /// The same of IPv6.
+    /// Whether bridged IPv6 packets pass through ip6tables.
     #[serde(rename = "BridgeNfIp6tables", skip_serializing_if = "Option::is_none")]
     pub bridge_nf_ip6tables: Option<bool>,
-    /// What does not work on this machine.
+    /// Warnings about problems and missing features on this host.
     #[serde(deserialize_with = "nullable")]
     pub warnings: Vec<String>,
     /// The kind of each entry of `warnings`, in the same order.
@@ -218,11 +218,11 @@ pub struct InfoResponse {
     pub warning_kinds: Vec<WarningKind>,
 }
 
-/// What a warning in `/info` is about. `gantry doctor` chooses its advice by this.
+/// The category of an `/info` warning, which `gantry doctor` uses to choose its advice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum WarningKind {
-    /// A setting of the daemon has no effect.
+    /// A daemon setting has no effect.
     IgnoredSetting,
     /// The disk of the data root is filling up.
     DiskSpace,
@@ -230,16 +230,16 @@ pub enum WarningKind {
     NoCgroups,
     /// The signature policy cannot be read.
     SignaturePolicy,
-    /// A CDI specification is invalid.
+    /// A CDI spec is invalid.
     DeviceSpec,
-    /// A log receiver does not take lines.
+    /// A log receiver has stopped accepting messages.
     StalledLogs,
-    /// Anything else, and the kinds of a newer daemon.
+    /// Any other warning, including unrecognized kinds sent by a newer daemon.
     #[serde(other)]
     Other,
 }
 
-/// Plug-ins by kind.
+/// Available plugins, by type.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PluginsInfo {
@@ -249,39 +249,39 @@ pub struct PluginsInfo {
     /// Network drivers.
     #[serde(deserialize_with = "nullable")]
     pub network: Vec<String>,
-    /// Authorization plug-ins.
+    /// Authorization plugins.
     pub authorization: Option<Vec<String>>,
     /// Log drivers.
     #[serde(deserialize_with = "nullable")]
     pub log: Vec<String>,
 }
 
-/// Registries that the daemon has settings for.
+/// The daemon's registry settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RegistryConfig {
-    /// Networks whose registries may speak http.
+    /// Address ranges in which registries may use plain HTTP.
     #[serde(rename = "InsecureRegistryCIDRs", deserialize_with = "nullable")]
     pub insecure_registry_cidrs: Vec<String>,
-    /// By host.
+    /// Per-registry settings, keyed by host.
     #[serde(deserialize_with = "nullable")]
     pub index_configs: BTreeMap<String, IndexInfo>,
     /// Mirrors of Docker Hub.
     pub mirrors: Option<Vec<String>>,
 }
 
-/// One registry.
+/// Settings for one registry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct IndexInfo {
-    /// Host.
+    /// Registry host.
     pub name: String,
-    /// Mirrors.
+    /// Mirror URLs.
     #[serde(deserialize_with = "nullable")]
     pub mirrors: Vec<String>,
-    /// https only.
+    /// Whether HTTPS is required.
     pub secure: bool,
-    /// Docker Hub.
+    /// Whether this is Docker Hub.
     pub official: bool,
 }
 
@@ -289,63 +289,63 @@ pub struct IndexInfo {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RuntimeInfo {
-    /// Executable.
+    /// Name or path of the runtime executable.
     pub path: String,
 }
 
-/// Version of a part.
+/// The version of a component.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Commit {
     /// Commit or version.
     #[serde(rename = "ID")]
     pub id: String,
-    /// The same again, before API 1.49.
+    /// Copy of `id` for API versions before 1.49.
     #[serde(rename = "Expected", skip_serializing_if = "Option::is_none")]
     pub expected: Option<String>,
 }
 
-/// The firewall that the daemon writes its rules into.
+/// The daemon's firewall backend.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct FirewallInfo {
-    /// Its name.
+    /// Backend name.
     pub driver: String,
 }
 
-/// Where new networks get their subnets.
+/// An address pool from which new networks are allocated subnets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AddressPool {
-    /// CIDR.
+    /// Address range in CIDR notation.
     pub base: String,
-    /// Length of the subnets' prefixes.
+    /// Prefix length of the allocated subnets.
     pub size: u8,
 }
 
-/// Answer of `GET /system/df`.
+/// Response of `GET /system/df`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DiskUsage {
-    /// Bytes of all layers.
+    /// Total size of all image layers, in bytes.
     pub layers_size: i64,
-    /// Images.
+    /// Disk usage per image.
     pub images: Option<Vec<ImageSummary>>,
-    /// Containers.
+    /// Disk usage per container.
     pub containers: Option<Vec<ContainerSummary>>,
-    /// Volumes.
+    /// Disk usage per volume.
     pub volumes: Option<Vec<VolumeInfo>>,
-    /// Build cache: none yet.
+    /// Build cache records.
     pub build_cache: Option<Vec<serde_json::Value>>,
 }
 
-/// A device that containers can have.
+/// A device available to containers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceInfo {
-    /// Who knows it: `cdi`.
+    /// Discovery mechanism: `cdi`.
     pub source: String,
-    /// Its name: `nvidia.com/gpu=0`.
+    /// Fully qualified device name, such as `nvidia.com/gpu=0`.
     #[serde(rename = "ID")]
     pub id: String,
 }

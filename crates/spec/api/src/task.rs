@@ -1,20 +1,25 @@
-//! Tasks in the shape that clients expect (SwarmKit's), where it differs from the cluster's own.
+//! Conversion of tasks to the SwarmKit representation that clients expect.
 
 use gantry_model::network::Network;
 use gantry_model::task::Task;
 use serde_json::{Value, json};
 
-/// A task as `GET /tasks` shows it. The networks are those of the cluster.
+/// Renders a task for `GET /tasks`, given the cluster's `networks`.
 ///
-/// Attachments hold the network itself, because reverse proxies and service discovery (Traefik, Prometheus)
-/// look for `Network.ID`. Slots of a job are counted from 0 and those of other services from 1, because
-/// clients rely on that when they wait for a job.
+/// Attachments embed the full network, because reverse proxies and service discovery tools (Traefik,
+/// Prometheus) read `Network.ID`. Job slots are 0-based while other slots are 1-based, which clients rely on
+/// when they wait for a job.
+///
+/// # Errors
+///
+/// Fails if the task cannot be serialized to JSON.
 pub fn view(task: &Task, networks: &[Network]) -> serde_json::Result<Value> {
     let mut shown = serde_json::to_value(task)?;
     if task.job_iteration.is_some() && task.slot > 0 {
         shown["Slot"] = json!(task.slot - 1);
     }
-    // The API's document has the first name, and Docker's daemon and client have this one.
+    // The API reference calls this field `AssignedGenericResources`, but Docker's daemon and client use
+    // `GenericResources`.
     if !task.assigned_generic_resources.is_empty() {
         shown["GenericResources"] = shown["AssignedGenericResources"].clone();
     }
@@ -22,14 +27,14 @@ pub fn view(task: &Task, networks: &[Network]) -> serde_json::Result<Value> {
         let known = networks.iter().find(|network| network.id == attachment.network_id);
         shown["NetworksAttachments"][index]["Network"] = match known {
             Some(network) => network_object(network),
-            // A network of the node itself, such as `host`: its id is its name.
+            // Node-local networks such as `host` use their name as their ID.
             None => json!({"ID": attachment.network_id, "Spec": {"Name": attachment.network_id}}),
         };
     }
     Ok(shown)
 }
 
-/// A network as part of another object (Docker API: `swarm.Network`).
+/// Renders a network for embedding in another object (Docker API: `swarm.Network`).
 fn network_object(network: &Network) -> Value {
     let spec = &network.spec;
     let config = |config: &gantry_model::network::IpamConfig| json!({"Subnet": config.subnet, "Range": config.ip_range, "Gateway": config.gateway});

@@ -1,25 +1,30 @@
-//! Times in queries (`1700000000.5`, RFC 3339, `10m`) and in answers (Go's RFC 3339 with nanoseconds).
+//! Time formats for queries (`1700000000.5`, RFC 3339, `10m`) and responses (Go's `RFC3339Nano`).
 
 use gantry_model::duration;
 use gantry_model::time::NEVER;
 use jiff::{SignedDuration, Timestamp};
 
-/// Why a text is no time.
+/// The error returned when a time parameter cannot be parsed.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("invalid time {0:?}: expected seconds since 1970, RFC 3339, or a duration such as 10m")]
+#[error("invalid time {0:?}: expected a Unix timestamp, an RFC 3339 time, or a duration such as 10m")]
 pub struct InvalidTime(String);
 
-/// Prints a time as Go's `RFC3339Nano`: nanoseconds without trailing zeros, in UTC.
+/// Formats a time in UTC like Go's `RFC3339Nano`, which omits trailing zeros.
 pub fn format(time: Timestamp) -> String {
     time.to_string()
 }
 
-/// Prints a time, or Go's zero time.
+/// Formats a time, using Go's zero time for `None`.
 pub fn format_or_never(time: Option<Timestamp>) -> String {
     time.map_or_else(|| NEVER.to_owned(), format)
 }
 
-/// Reads a time in a query. `0` and the empty text mean no limit; a duration counts back from `now`.
+/// Parses a time bound such as `since` or `until`. `0` and an empty string mean unbounded, and a duration is
+/// subtracted from `now`.
+///
+/// # Errors
+///
+/// Fails if `text` is not a Unix timestamp, duration, date or RFC 3339 time, or if it is out of range.
 pub fn parse_bound(text: &str, now: Timestamp) -> Result<Option<Timestamp>, InvalidTime> {
     let bad = || InvalidTime(text.to_owned());
     if text.is_empty() || text == "0" {
@@ -35,13 +40,13 @@ pub fn parse_bound(text: &str, now: Timestamp) -> Result<Option<Timestamp>, Inva
     if let Ok(time) = text.parse::<Timestamp>() {
         return Ok(Some(time));
     }
-    // Docker reads `2006-01-02` and `2006-01-02T15:04:05` in the daemon's time zone. Here they are UTC.
+    // Docker interprets `2006-01-02` and `2006-01-02T15:04:05` in the daemon's time zone. Gantry uses UTC.
     let whole = if text.contains('T') { format!("{text}Z") } else { format!("{text}T00:00:00Z") };
     whole.parse().map(Some).map_err(|_| bad())
 }
 
-/// Seconds with an optional fraction. `None` if the text has another form, `Some(None)` if the number is out
-/// of range.
+/// Parses a Unix timestamp with an optional fraction. Returns `None` for other formats, and `Some(None)` if
+/// the value is out of range.
 fn unix(text: &str) -> Option<Option<Timestamp>> {
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     let sign = whole.strip_prefix('-').unwrap_or(whole);

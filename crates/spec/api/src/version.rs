@@ -1,41 +1,43 @@
-//! API versions: which ones are supported, how a client names one, and how they compare.
+//! Supported API versions and the `/v1.NN` path prefix.
 
 use std::fmt;
 
-/// A version of the Docker Engine API, `1.47`.
+/// A Docker Engine API version, such as `1.47`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ApiVersion {
-    /// Always 1 so far.
+    /// Major version, which has always been 1.
     pub major: u16,
-    /// Rises with each change of the API.
+    /// Minor version, incremented with each API change.
     pub minor: u16,
 }
 
-/// The newest version spoken.
+/// Highest supported API version.
 pub const MAX: ApiVersion = ApiVersion { major: 1, minor: 51 };
-/// The oldest version spoken.
+/// Lowest supported API version.
 pub const MIN: ApiVersion = ApiVersion { major: 1, minor: 24 };
 
-/// Why a client's version is refused. The texts are Docker's, since clients search for them.
+/// The error returned for an unsupported API version. The messages are Docker's, because clients match on
+/// them.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum VersionError {
-    /// Newer than what is spoken.
+    /// The version is above [`MAX`].
     #[error("client version {0} is too new. Maximum supported API version is {MAX}")]
     TooNew(ApiVersion),
-    /// Older than what is spoken.
+    /// The version is below [`MIN`].
     #[error(
-        "client version {0} is too old. Minimum supported API version is {MIN}, please upgrade your client to a newer version"
+        "client version {0} is too old. Minimum supported API version is {MIN}, please upgrade your client \
+         to a newer version"
     )]
     TooOld(ApiVersion),
 }
 
 impl ApiVersion {
-    /// `1.minor`.
+    /// Returns version `1.minor`.
     pub const fn v1(minor: u16) -> Self {
         Self { major: 1, minor }
     }
 
-    /// Parses `1.47`.
+    /// Parses a version such as `1.47`.
     pub fn parse(text: &str) -> Option<Self> {
         let (major, minor) = text.split_once('.')?;
         let digits = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
@@ -45,7 +47,11 @@ impl ApiVersion {
         Some(Self { major: major.parse().ok()?, minor: minor.parse().ok()? })
     }
 
-    /// Refuses what is not spoken.
+    /// Checks that the version is supported.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the version is below [`MIN`] or above [`MAX`].
     pub fn check(self) -> Result<Self, VersionError> {
         if self > MAX {
             Err(VersionError::TooNew(self))
@@ -63,9 +69,10 @@ impl fmt::Display for ApiVersion {
     }
 }
 
-/// Splits `/v1.47/containers/json` into its version and `/containers/json`; a path without a version means the newest.
+/// Splits the version prefix from a path such as `/v1.47/containers/json`. A path without a prefix yields
+/// `None`, which means the latest version.
 pub fn split_path(path: &str) -> (Option<ApiVersion>, &str) {
-    // Clients whose address ends in a slash send two slashes, also before the version.
+    // Clients whose base URL ends in a slash send a double slash, even before the version.
     let path = &path[path.bytes().take_while(|byte| *byte == b'/').count().saturating_sub(1)..];
     let Some(rest) = path.strip_prefix("/v") else { return (None, path) };
     let end = rest.find('/').unwrap_or(rest.len());

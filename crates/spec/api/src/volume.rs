@@ -1,4 +1,4 @@
-//! Volumes: the bodies and answers of create, list, inspect and prune.
+//! Request and response types for the volume endpoints.
 
 use gantry_model::nullable;
 use schemars::JsonSchema;
@@ -9,42 +9,42 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeCreateBody {
-    /// Empty: 64 random hex digits.
+    /// Volume name. If empty, a name of 64 random hex digits is generated.
     #[serde(deserialize_with = "nullable")]
     pub name: String,
-    /// Empty: `local`.
+    /// Volume driver; empty means `local`.
     #[serde(deserialize_with = "nullable")]
     pub driver: String,
-    /// Options of the driver.
+    /// Driver-specific options.
     #[serde(deserialize_with = "nullable")]
     pub driver_opts: BTreeMap<String, String>,
-    /// Labels.
+    /// User-defined key-value metadata.
     #[serde(deserialize_with = "nullable")]
     pub labels: BTreeMap<String, String>,
-    /// Makes it a cluster volume: refused.
+    /// Cluster volume spec. Unsupported, and rejected if set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_volume_spec: Option<serde_json::Value>,
 }
 
-/// One volume.
+/// A volume, as returned by the API.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeInfo {
-    /// RFC 3339.
+    /// Creation time (RFC 3339).
     pub created_at: String,
-    /// Driver.
+    /// Volume driver name.
     pub driver: String,
     /// Labels; null when there are none.
     pub labels: Option<BTreeMap<String, String>>,
     /// Path on the host.
     pub mountpoint: String,
-    /// Name.
+    /// Volume name.
     pub name: String,
-    /// Options of the driver; null when there are none.
+    /// Driver-specific options; null if there are none.
     pub options: Option<BTreeMap<String, String>>,
-    /// `local`, or `global` if it is the same on all nodes.
+    /// Volume scope: `local`, or `global` if all nodes share the volume.
     pub scope: String,
-    /// What its plug-in says about it.
+    /// Status reported by the volume plugin.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub status: BTreeMap<String, serde_json::Value>,
     /// Disk usage (in `GET /system/df` only).
@@ -56,29 +56,29 @@ pub struct VolumeInfo {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeUsage {
-    /// Containers that use it.
+    /// Number of containers that use the volume.
     pub ref_count: i64,
-    /// Bytes.
+    /// Size in bytes.
     pub size: i64,
 }
 
-/// Answer of `GET /volumes`.
+/// Response of `GET /volumes`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeList {
-    /// Volumes.
+    /// Volumes that match the filters.
     #[serde(deserialize_with = "nullable")]
     pub volumes: Vec<VolumeInfo>,
-    /// What is wrong with drivers.
+    /// Warnings about volume drivers.
     pub warnings: Option<Vec<String>>,
 }
 
-/// Answer of `POST /volumes/prune`.
+/// Response of `POST /volumes/prune`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumesPruned {
-    /// Names; null when there were none.
+    /// Names of the removed volumes; null if there were none.
     pub volumes_deleted: Option<Vec<String>>,
-    /// Bytes.
+    /// Disk space reclaimed, in bytes.
     pub space_reclaimed: u64,
 }

@@ -1,4 +1,4 @@
-//! A container's places in networks: what is asked, and what inspections show.
+//! Network endpoint settings in requests and `inspect` responses.
 
 use super::{Invalid, invalid};
 use gantry_model::container::InvalidLink;
@@ -9,38 +9,38 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// A container's place in one network: what was asked and what it got.
+/// The requested settings and assigned addresses of a container on one network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EndpointSettings {
-    /// Asked addresses.
+    /// Requested static addresses.
     #[serde(rename = "IPAMConfig")]
     pub ipam_config: Option<EndpointIpam>,
     /// Legacy links.
     pub links: Option<Vec<String>>,
-    /// Names in this network.
+    /// Additional DNS names on this network.
     pub aliases: Option<Vec<String>>,
     /// MAC address.
     #[serde(deserialize_with = "nullable")]
     pub mac_address: String,
-    /// Options of the driver.
+    /// Driver-specific options.
     pub driver_opts: Option<BTreeMap<String, String>>,
-    /// Which endpoint gives the default gateway: the highest.
+    /// Gateway priority. The endpoint with the highest value provides the default gateway.
     #[serde(deserialize_with = "nullable")]
     pub gw_priority: i64,
-    /// Network id.
+    /// Network ID.
     #[serde(rename = "NetworkID", deserialize_with = "nullable")]
     pub network_id: String,
-    /// Endpoint id.
+    /// Endpoint ID.
     #[serde(rename = "EndpointID", deserialize_with = "nullable")]
     pub endpoint_id: String,
-    /// Gateway.
+    /// IPv4 gateway.
     #[serde(deserialize_with = "nullable")]
     pub gateway: String,
-    /// Address.
+    /// IPv4 address.
     #[serde(rename = "IPAddress", deserialize_with = "nullable")]
     pub ip_address: String,
-    /// Length of the prefix.
+    /// IPv4 prefix length.
     #[serde(rename = "IPPrefixLen", deserialize_with = "nullable")]
     pub ip_prefix_len: u8,
     /// IPv6 gateway.
@@ -49,15 +49,15 @@ pub struct EndpointSettings {
     /// IPv6 address.
     #[serde(rename = "GlobalIPv6Address", deserialize_with = "nullable")]
     pub global_ipv6_address: String,
-    /// Length of the IPv6 prefix.
+    /// IPv6 prefix length.
     #[serde(rename = "GlobalIPv6PrefixLen", deserialize_with = "nullable")]
     pub global_ipv6_prefix_len: u8,
-    /// All names that DNS answers.
+    /// All DNS names that resolve to this endpoint.
     #[serde(rename = "DNSNames")]
     pub dns_names: Option<Vec<String>>,
 }
 
-/// Addresses asked for an endpoint.
+/// Static addresses requested for an endpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EndpointIpam {
@@ -72,7 +72,12 @@ pub struct EndpointIpam {
     pub link_local_ips: Vec<String>,
 }
 
-/// Reads what is asked.
+/// Converts API endpoint settings to an endpoint spec.
+///
+/// # Errors
+///
+/// Fails if an address or container link is malformed, or a link-local address is outside the link-local
+/// ranges.
 pub fn endpoint(settings: EndpointSettings) -> Result<EndpointSpec, Invalid> {
     let ipam = settings.ipam_config.unwrap_or_default();
     let four =
@@ -89,9 +94,9 @@ pub fn endpoint(settings: EndpointSettings) -> Result<EndpointSpec, Invalid> {
     let local = |text: &String| match text.parse() {
         Ok(IpAddr::V4(ip)) if ip.is_link_local() => Ok(IpAddr::V4(ip)),
         Ok(IpAddr::V6(ip)) if ip.is_unicast_link_local() => Ok(IpAddr::V6(ip)),
-        _ => Err(invalid(format!(
-            "invalid link-local IP address {text}: it is not in 169.254.0.0/16 or fe80::/10"
-        ))),
+        _ => {
+            Err(invalid(format!("invalid link-local IP address {text}: not in 169.254.0.0/16 or fe80::/10")))
+        }
     };
     let link_local = ipam.link_local_ips.iter().map(local).collect::<Result<Vec<_>, _>>()?;
     let link = |text: &String| text.parse().map_err(|error: InvalidLink| invalid(error.to_string()));
@@ -106,7 +111,7 @@ pub fn endpoint(settings: EndpointSettings) -> Result<EndpointSpec, Invalid> {
     })
 }
 
-/// Writes a container's place in a network of this name.
+/// Converts a container's attachment to the network named `network` into its API representation.
 pub fn endpoint_settings(network: &str, membership: &Membership) -> EndpointSettings {
     let wanted = &membership.wanted;
     let asked = |family| wanted.addresses.iter().find(|ip| IpFamily::from_address(**ip) == family);
@@ -181,6 +186,6 @@ mod tests {
         let four = EndpointIpam { ipv4_address: "fd00::7".into(), ..EndpointIpam::default() };
         assert_eq!(with(four), "invalid IPv4 address: fd00::7");
         let local = EndpointIpam { link_local_ips: vec!["10.0.0.1".into()], ..EndpointIpam::default() };
-        assert!(with(local).ends_with("it is not in 169.254.0.0/16 or fe80::/10"));
+        assert!(with(local).ends_with(": not in 169.254.0.0/16 or fe80::/10"));
     }
 }

@@ -1,4 +1,4 @@
-//! A whole configuration: all parts together, and those parts that have no file of their own.
+//! Conversion of a complete container configuration, including options that have no module of their own.
 
 use super::{
     ContainerConfig, HostConfig, Invalid, LogConfig, RestartPolicy, invalid, mounts, ports, program, security,
@@ -8,8 +8,13 @@ use gantry_model::container::{
     RawDockerConfig, ReadOnlyDepth, RestartPolicy as Policy, Security, Spec, UserNamespace,
 };
 
-/// Reads what a client asks for. `read_only` says how deep read-only binds are read-only, unless they say it
-/// themselves.
+/// Converts an API configuration to a container spec. `read_only` is the default recursion mode for read-only
+/// bind mounts.
+///
+/// # Errors
+///
+/// Fails if a namespace mode, restart policy, port, address, link, mount, health check, or security or
+/// storage option is invalid, if the isolation mode is unsupported, or if the SHM size is negative.
 pub fn spec(config: ContainerConfig, host: HostConfig, read_only: ReadOnlyDepth) -> Result<Spec, Invalid> {
     check(&host)?;
     let link = |text: &String| text.parse::<Link>().map_err(|error| invalid(error.to_string()));
@@ -83,7 +88,7 @@ pub fn spec(config: ContainerConfig, host: HostConfig, read_only: ReadOnlyDepth)
     })
 }
 
-/// Writes a specification as inspections show it.
+/// Converts a container spec to its `inspect` representation.
 pub fn shown(spec: &Spec) -> (ContainerConfig, HostConfig) {
     let written = &spec.written;
     let config = ContainerConfig {
@@ -150,7 +155,7 @@ pub fn shown(spec: &Spec) -> (ContainerConfig, HostConfig) {
     (config, host)
 }
 
-/// Refuses unknown words where only some are allowed.
+/// Validates the isolation mode, UTS mode and SHM size.
 fn check(host: &HostConfig) -> Result<(), Invalid> {
     if !matches!(host.isolation.as_str(), "" | "default") {
         return Err(invalid(format!(
@@ -167,7 +172,7 @@ fn check(host: &HostConfig) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// The id or name behind `container:`, if the text has this form.
+/// Returns the ID or name in a `container:ID` mode string.
 fn joined(text: &str) -> Option<&str> {
     text.strip_prefix("container:").filter(|id| !id.is_empty())
 }
@@ -244,7 +249,7 @@ fn dns(host: &HostConfig) -> Result<Dns, Invalid> {
     })
 }
 
-/// `name:address` or `name=address` for /etc/hosts.
+/// Parses an `--add-host` entry: `name:address` or `name=address`.
 fn host_line(line: &str) -> Result<(String, HostAddress), Invalid> {
     let (name, address) = line
         .split_once([':', '='])
@@ -254,7 +259,12 @@ fn host_line(line: &str) -> Result<(String, HostAddress), Invalid> {
     Ok((name.to_owned(), address))
 }
 
-/// Reads when a container is started again.
+/// Converts an API restart policy to its internal representation.
+///
+/// # Errors
+///
+/// Fails if the policy name is unknown, or the retry count is negative or set for a policy other than
+/// `on-failure`.
 pub fn restart_policy(policy: &RestartPolicy) -> Result<Policy, Invalid> {
     let count = policy.maximum_retry_count;
     let read = match policy.name.as_str() {
@@ -267,7 +277,8 @@ pub fn restart_policy(policy: &RestartPolicy) -> Result<Policy, Invalid> {
         "on-failure" => return Ok(Policy::OnFailure { retries: u32::try_from(count).unwrap_or(u32::MAX) }),
         other => {
             return Err(invalid(format!(
-                "invalid restart policy: unknown policy '{other}'; use one of 'no', 'always', 'on-failure', or 'unless-stopped'"
+                "invalid restart policy: unknown policy '{other}'; use one of 'no', 'always', \
+                 'on-failure', or 'unless-stopped'"
             )));
         }
     };

@@ -1,4 +1,4 @@
-//! Mounts as a client writes them: `-v`, `--mount`, `--tmpfs`, `--volumes-from`.
+//! Parsing of `-v`, `--mount`, `--tmpfs` and `--volumes-from`.
 
 use super::{HostConfig, Invalid, invalid};
 use gantry_model::container::{
@@ -8,18 +8,18 @@ use gantry_model::container::{
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
-/// Why the options of a mount are invalid.
+/// The error returned for invalid mount options.
 #[derive(Debug, PartialEq, thiserror::Error)]
 enum InvalidOptions {
     #[error("invalid mode: {0}")]
     ConflictingAccess(String),
     #[error("invalid mode: {mode} (unknown option '{option}')")]
     UnknownMode { mode: String, option: String },
-    #[error("ReadOnlyNonRecursive and ReadOnlyForceRecursive contradict each other")]
+    #[error("ReadOnlyNonRecursive and ReadOnlyForceRecursive are mutually exclusive")]
     ConflictingRecursion,
-    #[error("ReadOnlyForceRecursive is for read-only mounts")]
+    #[error("ReadOnlyForceRecursive requires a read-only mount")]
     RecursiveButWritable,
-    #[error("ReadOnlyForceRecursive cannot hold with propagation {0}")]
+    #[error("ReadOnlyForceRecursive cannot be used with propagation {0}")]
     RecursiveWithPropagation(Propagation),
     #[error("SizeBytes must not be negative: {0}")]
     NegativeSize(i64),
@@ -27,8 +27,7 @@ enum InvalidOptions {
     UnknownTmpfsOption(Vec<String>),
 }
 
-/// All mounts that a container asks for. `read_only` says how deep read-only binds are read-only, unless they
-/// say it themselves.
+/// Parses all of a container's mounts. `read_only` is the default recursion mode for read-only bind mounts.
 pub(super) fn mounts(host: &HostConfig, read_only: ReadOnlyDepth) -> Result<Vec<ContainerMount>, Invalid> {
     let binds = host.binds.iter().map(|text| bind(text, &host.volume_driver, read_only));
     let mounts = host.mounts.iter().map(|spec| mount(spec, read_only));
@@ -36,7 +35,7 @@ pub(super) fn mounts(host: &HostConfig, read_only: ReadOnlyDepth) -> Result<Vec<
     binds.chain(mounts).chain(tmpfs).collect()
 }
 
-/// Reads `ID[:ro|rw|…]`.
+/// Parses `ID[:ro|rw|…]`.
 pub(super) fn volumes_from(text: &str) -> Result<VolumesFrom, Invalid> {
     let (container, mode) = text.split_once(':').unwrap_or((text, "rw"));
     let bad = |reason: &str| invalid(format!("invalid volumes-from specification: '{text}'{reason}"));
@@ -47,7 +46,7 @@ pub(super) fn volumes_from(text: &str) -> Result<VolumesFrom, Invalid> {
     Ok(VolumesFrom { container: container.to_owned(), rw: mode.rw })
 }
 
-/// Cleans a path inside the container: absolute, without `.` and `..`, not the root.
+/// Normalizes a mount destination, which must be an absolute path other than `/`.
 fn mount_point(path: &str) -> Result<String, Invalid> {
     if !path.starts_with('/') {
         return Err(invalid(format!("invalid mount path: '{path}' mount path must be absolute")));
@@ -59,7 +58,7 @@ fn mount_point(path: &str) -> Result<String, Invalid> {
     Ok(clean.to_string_lossy().into_owned())
 }
 
-/// `source:destination[:options]`, or a destination alone.
+/// Parses a `-v` value: `[source:]destination[:options]`.
 fn bind(text: &str, driver: &str, read_only: ReadOnlyDepth) -> Result<ContainerMount, Invalid> {
     let bad = |reason: &str| invalid(format!("invalid volume specification: '{text}': {reason}"));
     let parts: Vec<&str> = text.split(':').collect();
@@ -83,11 +82,11 @@ fn bind(text: &str, driver: &str, read_only: ReadOnlyDepth) -> Result<ContainerM
     let source = if source.starts_with('/') {
         MountSource::Bind { path: source.to_owned(), create: true, non_recursive: false, read_only }
     } else {
-        // What Docker shows for a volume without options.
+        // Docker reports this mode for volumes without options.
         default_mode = "z";
         check_volume_name(source).map_err(|error| invalid(error.to_string()))?;
         if options.propagation != Propagation::Unsaid {
-            return Err(bad("propagation options are for bind mounts"));
+            return Err(bad("propagation options are only valid for bind mounts"));
         }
         MountSource::Volume {
             name: source.to_owned(),
@@ -109,7 +108,7 @@ fn bind(text: &str, driver: &str, read_only: ReadOnlyDepth) -> Result<ContainerM
     })
 }
 
-/// The options of a bind, read.
+/// The parsed options of a `-v` value.
 struct BindMode {
     rw: bool,
     no_copy: bool,
@@ -129,7 +128,8 @@ impl BindMode {
                     parsed.rw = word == "rw";
                 }
                 "nocopy" => parsed.no_copy = true,
-                // The engine reads SELinux's letters in the mode. The others are for macOS.
+                // The engine reads the SELinux flags from the raw mode string. The other options apply only
+                // to macOS.
                 "z" | "Z" | "consistent" | "cached" | "delegated" | "default" => {}
                 word => match Propagation::parse(word) {
                     Some(propagation) => parsed.propagation = propagation,
@@ -146,7 +146,12 @@ impl BindMode {
     }
 }
 
-/// Reads a `--mount`; services use the same form.
+/// Converts a `--mount` spec of a container or service.
+///
+/// # Errors
+///
+/// Fails if the type is unknown, the source, target or subpath is invalid for that type, or the options are
+/// invalid or conflict.
 pub fn mount(spec: &Mount, read_only: ReadOnlyDepth) -> Result<ContainerMount, Invalid> {
     let bad =
         |reason: String| invalid(format!("invalid mount config for type \"{}\": {reason}", spec.r#type));
@@ -167,7 +172,7 @@ pub fn mount(spec: &Mount, read_only: ReadOnlyDepth) -> Result<ContainerMount, I
                 )));
             }
             if spec.volume_options.is_some() || spec.tmpfs_options.is_some() {
-                return Err(bad("options of another type".to_owned()));
+                return Err(bad("fields VolumeOptions and TmpfsOptions must not be specified".to_owned()));
             }
             let options = spec.bind_options.clone().unwrap_or_default();
             let word = options.propagation.as_str();
@@ -202,7 +207,8 @@ pub fn mount(spec: &Mount, read_only: ReadOnlyDepth) -> Result<ContainerMount, I
     })
 }
 
-/// How far down a `--mount` is read-only. Contradictory options are refused, as the stock client does.
+/// Determines the read-only recursion mode of a `--mount`. Rejects conflicting options, as the Docker CLI
+/// does.
 fn depth(
     is_read_only: bool,
     options: &BindOptions,
@@ -213,7 +219,7 @@ fn depth(
     match (forced, options.read_only_non_recursive) {
         (true, true) => Err(InvalidOptions::ConflictingRecursion),
         (true, _) if !is_read_only => Err(InvalidOptions::RecursiveButWritable),
-        // Later mounts of the host would arrive writable.
+        // Mounts propagated from the host later would be writable.
         (true, _) if !propagation.is_private() => Err(InvalidOptions::RecursiveWithPropagation(propagation)),
         (true, _) => Ok(ReadOnlyDepth::Sealed),
         (_, true) => Ok(ReadOnlyDepth::Top),
@@ -239,7 +245,7 @@ fn volume(spec: &Mount) -> Result<MountSource, Invalid> {
     })
 }
 
-/// Docker has this sentence for images, too.
+/// Rejects subpaths that escape the mount source. Docker's message says "volume" even for image mounts.
 fn check_subpath(subpath: &str) -> Result<(), Invalid> {
     let depth = Path::new(subpath).components().try_fold(0usize, |depth, part| match part {
         Component::Normal(_) => Some(depth + 1),
@@ -257,7 +263,7 @@ fn tmpfs_defaults() -> Vec<String> {
     ["nosuid", "nodev", "noexec"].map(str::to_owned).to_vec()
 }
 
-/// Memory with the options of a `--mount`.
+/// Converts the tmpfs options of a `--mount`.
 fn tmpfs_source(options: &TmpfsOptions) -> Result<MountSource, InvalidOptions> {
     let mut words = tmpfs_defaults();
     if options.size_bytes < 0 {
@@ -279,7 +285,7 @@ fn tmpfs_source(options: &TmpfsOptions) -> Result<MountSource, InvalidOptions> {
     Ok(MountSource::Tmpfs { options: words })
 }
 
-/// A `--tmpfs path[:options]`.
+/// Parses a `--tmpfs path[:options]` value.
 fn tmpfs(path: &str, options: &str) -> Result<ContainerMount, Invalid> {
     let destination = mount_point(path)?;
     let mut words = tmpfs_defaults();
@@ -308,7 +314,7 @@ fn tmpfs(path: &str, options: &str) -> Result<ContainerMount, Invalid> {
     Ok(ContainerMount { destination, source, rw, mode: options.to_owned(), propagation, hidden: true })
 }
 
-/// The files of an image, or a part of them.
+/// Converts the source of an image mount.
 fn image(spec: &Mount) -> Result<MountSource, Invalid> {
     if spec.source.is_empty() {
         return Err(invalid("field Source must not be empty"));

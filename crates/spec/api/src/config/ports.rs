@@ -5,13 +5,13 @@ use gantry_model::container::{HostPort, Port};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Reads which ports are published where.
+/// Parses API port bindings.
 pub(super) fn published(map: &PortMap) -> Result<BTreeMap<Port, Vec<HostPort>>, Invalid> {
     let one = |(port, places): (&String, &Option<Vec<PortBinding>>)| {
         let port = port.parse().map_err(|error: gantry_model::container::InvalidPort| {
             match port.split_once('/') {
                 Some((number, protocol)) if number.parse::<u16>().is_ok() => invalid(format!(
-                    "invalid protocol in port \"{number}/{protocol}\": tcp and udp can be published"
+                    "invalid protocol in port \"{number}/{protocol}\": only tcp and udp can be published"
                 )),
                 _ => invalid(error.to_string()),
             }
@@ -40,7 +40,7 @@ fn host_port(binding: &PortBinding) -> Result<HostPort, Invalid> {
     Ok(HostPort { address, ports })
 }
 
-/// Writes which ports are to be published where.
+/// Converts requested port bindings to their API representation.
 pub(super) fn shown(published: &BTreeMap<Port, Vec<HostPort>>) -> PortMap {
     let place = |place: &HostPort| PortBinding {
         host_ip: place.address.map(|address| address.to_string()).unwrap_or_default(),

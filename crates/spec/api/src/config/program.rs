@@ -1,4 +1,4 @@
-//! What runs in a container, and how its health is checked.
+//! Conversion of process settings and health checks.
 
 use super::{ContainerConfig, Invalid, invalid};
 use gantry_model::container::{
@@ -7,10 +7,14 @@ use gantry_model::container::{
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The shortest time that a health check can have.
+/// Minimum value of a health check duration, in nanoseconds.
 const MIN_HEALTH_DURATION: i64 = 1_000_000;
 
-/// Reads what runs.
+/// Extracts the process settings from an API configuration.
+///
+/// # Errors
+///
+/// Fails if an exposed port or the health check is invalid.
 pub fn program(config: ContainerConfig) -> Result<ProcessConfig, Invalid> {
     let ports = config.exposed_ports.keys().map(|text| text.parse::<Port>());
     Ok(ProcessConfig {
@@ -32,7 +36,7 @@ pub fn program(config: ContainerConfig) -> Result<ProcessConfig, Invalid> {
     })
 }
 
-/// Writes what runs.
+/// Converts process settings to their API representation.
 pub(super) fn shown(program: &ProcessConfig) -> ContainerConfig {
     ContainerConfig {
         user: program.user.clone(),
@@ -55,7 +59,11 @@ pub(super) fn shown(program: &ProcessConfig) -> ContainerConfig {
     }
 }
 
-/// Reads a health check.
+/// Converts an API health check to its internal representation.
+///
+/// # Errors
+///
+/// Fails if the test type is unknown, the retry count is negative, or a nonzero duration is less than 1 ms.
 pub fn health(config: &HealthConfig) -> Result<HealthCheck, Invalid> {
     let time = |name: &str, nanos: i64| match nanos {
         0 => Ok(None),

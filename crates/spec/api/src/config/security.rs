@@ -1,9 +1,13 @@
-//! `--security-opt`.
+//! Parsing and formatting of `--security-opt`.
 
 use super::{Invalid, invalid};
 use gantry_model::container::{LabelOptions, Seccomp, SecurityOptions};
 
-/// Reads the options. Unknown ones are refused.
+/// Parses `--security-opt` values.
+///
+/// # Errors
+///
+/// Fails if an option is unknown or has an invalid value.
 pub fn security_options(options: &[String]) -> Result<SecurityOptions, Invalid> {
     let mut read = SecurityOptions::default();
     for option in options {
@@ -33,7 +37,7 @@ pub fn security_options(options: &[String]) -> Result<SecurityOptions, Invalid> 
     Ok(read)
 }
 
-/// Reads `disable`, or one part of a label such as `type:svirt_apache_t`.
+/// Parses `disable` or one SELinux label component, such as `type:svirt_apache_t`.
 fn label(wish: &str, label: &mut LabelOptions) -> Option<()> {
     if wish == "disable" {
         label.disable = true;
@@ -52,7 +56,7 @@ fn label(wish: &str, label: &mut LabelOptions) -> Option<()> {
     is_plain.then(|| value.clone_into(part))
 }
 
-/// Writes the security options of a container that was not created through Docker's API.
+/// Formats the security options of a container that was not created through the Docker API.
 pub(super) fn shown(options: &SecurityOptions) -> Vec<String> {
     let mut all = Vec::new();
     if options.no_new_privileges == Some(true) {
@@ -66,7 +70,7 @@ pub(super) fn shown(options: &SecurityOptions) -> Vec<String> {
     all
 }
 
-/// A truth value as Go's `strconv.ParseBool` reads it.
+/// Parses a boolean like Go's `strconv.ParseBool`.
 fn boolean(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),

@@ -1,14 +1,20 @@
-//! The options that services share with containers.
+//! Conversion of a service's `GantryHostConfig` container options.
 
 use super::{ContainerConfig, HostConfig, Invalid, invalid, spec};
 use gantry_model::container::{ReadOnlyDepth, Spec};
 use gantry_model::service::HostOptions;
 
-/// Reads the options into a specification that has nothing else. A service stands for its container.
+/// Converts a service's host options to an otherwise empty container spec. `service:NAME` references are
+/// treated as container names.
+///
+/// # Errors
+///
+/// Fails if an option has an equivalent service field (networks, ulimits, and memory, CPU or PID limits), or
+/// if [`spec`] rejects it.
 pub fn host_options(options: &HostOptions) -> Result<Spec, Invalid> {
     let options = options.with_containers(|service| Ok::<_, Invalid>(service.to_owned()))?;
     if !matches!(options.network_mode.split(':').next(), Some("" | "container") | None) {
-        return Err(invalid("GantryHostConfig.NetworkMode: services have Networks for it"));
+        return Err(invalid("GantryHostConfig.NetworkMode: use Networks instead"));
     }
     let resources = &options.resources;
     for (name, is_given, instead) in [
@@ -18,17 +24,17 @@ pub fn host_options(options: &HostOptions) -> Result<Spec, Invalid> {
         ("Ulimits", !resources.ulimits.is_empty(), "ContainerSpec.Ulimits"),
     ] {
         if is_given {
-            return Err(invalid(format!("GantryHostConfig.{name}: services have {instead} for it")));
+            return Err(invalid(format!("GantryHostConfig.{name}: use {instead} instead")));
         }
     }
-    // Docker's client turns this option into empty lists.
+    // The Docker CLI translates this option into empty masked and read-only path lists.
     let shows_all =
         options.security_opt.iter().any(|option| option.replace(':', "=") == "systempaths=unconfined");
     let host = HostConfig {
         privileged: options.privileged,
         security_opt: options.security_opt.clone(),
         network_mode: options.network_mode.clone(),
-        // Only `run --volumes-from` has no word before a container.
+        // `HostConfig.VolumesFrom` takes container names without the `container:` prefix.
         volumes_from: options
             .volumes_from
             .iter()
@@ -78,7 +84,7 @@ mod tests {
     fn what_services_have_themselves_is_refused_and_so_are_wrong_words() {
         let refusal =
             |text: &str| host_options(&from_slice(text.as_bytes()).unwrap()).unwrap_err().to_string();
-        assert!(refusal(r#"{"Memory":5}"#).ends_with("services have Resources.Limits.MemoryBytes for it"));
+        assert!(refusal(r#"{"Memory":5}"#).ends_with("use Resources.Limits.MemoryBytes instead"));
         assert_eq!(refusal(r#"{"IpcMode":"mine"}"#), "GantryHostConfig: invalid IPC mode: mine");
     }
 }
