@@ -1,8 +1,8 @@
-//! Records the cases again: `cargo run -p gantry-compose --example record -- DOCKER_COMPOSE [FILE…]`.
+//! Re-records the test cases: `cargo run -p gantry-compose --example record -- DOCKER_COMPOSE [FILE…]`.
 //!
-//! The program is `docker-compose` 2.40.3 of Debian forky (usr/libexec/docker/cli-plugins/docker-compose). It
-//! needs no daemon. Where Gantry refuses a project, too, or differs on purpose, its own answer is recorded
-//! beside.
+//! `DOCKER_COMPOSE` is `docker-compose` 2.40.3 from Debian forky
+//! (usr/libexec/docker/cli-plugins/docker-compose). No daemon is needed. Gantry's output is also recorded if
+//! both tools reject a project or if they differ intentionally.
 
 #[path = "../tests/recorded/case.rs"]
 mod case;
@@ -65,7 +65,7 @@ fn print(case: &Case) -> String {
     text
 }
 
-/// Lets the real client answer, in a folder of its own.
+/// Runs Docker Compose on a case in a temporary directory.
 fn ask(program: &str, case: &Case) -> Outcome<String> {
     let home = std::env::temp_dir().join(format!("gantry-compose-{}", std::process::id()));
     let project = home.join("project");
@@ -85,7 +85,7 @@ fn ask(program: &str, case: &Case) -> Outcome<String> {
     let shown = |bytes: &[u8]| String::from_utf8_lossy(bytes).replace(&home.display().to_string(), HOME);
     if output.status.success() {
         let told = shown(&output.stdout);
-        // The client prints lists in any order. Here they have one, so that nothing changes without a reason.
+        // Compose prints lists in random order. Sort them to keep recordings stable.
         let mut lines: Vec<&str> = told.lines().collect();
         lines.sort_unstable();
         return Ok(if is_list(case) { lines.join("\n") } else { told });

@@ -1,7 +1,6 @@
-//! What a cluster needs to run a project: networks, secrets, configs and services, in the managers' own types.
+//! Converts a Compose project to cluster network, secret, config and service specs.
 //!
-//! [`application`] is pure. It reports everything that is impossible at once, so nothing needs to be started
-//! first.
+//! [`application`] is pure and reports all unsupported settings at once, before anything is deployed.
 
 mod container;
 mod data;
@@ -35,39 +34,39 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
-/// The label with the name of the project on containers and volumes. `docker compose` looks for it.
+/// Label that holds the project name on containers and volumes. `docker compose` filters by it.
 pub const LABEL_PROJECT: &str = "com.docker.compose.project";
 
-/// The option of a service's network with the MAC address of its container, as Docker's drivers call it.
+/// Network attachment option for the container's MAC address, named as in Docker's drivers.
 pub const OPTION_MAC: &str = "com.docker.network.endpoint.macaddress";
-/// The option with its link-local addresses, with commas between them.
+/// Network attachment option for a comma-separated list of link-local addresses.
 pub const OPTION_LINK_LOCAL: &str = "gantry.endpoint.link-local";
 
-/// The objects of a cluster that make an application.
+/// The cluster objects that make up an application.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Application {
-    /// Networks that are made if they are not there.
+    /// Networks to create if they do not exist.
     pub networks: Vec<NetworkSpec>,
-    /// Secrets. Their names depend on their contents.
+    /// Secrets, with names derived from their contents.
     pub secrets: Vec<DataSpec>,
-    /// Configs. Their names depend on their contents.
+    /// Configs, with names derived from their contents.
     pub configs: Vec<DataSpec>,
-    /// Services by their keys in the file.
+    /// Service specs, keyed by Compose service name.
     pub services: BTreeMap<String, ServiceSpec>,
-    /// Faults on purpose, which begin when the services run.
+    /// Faults to inject once the services are running.
     pub faults: Vec<FaultSpec>,
-    /// Settings that have no effect here, each with its key.
+    /// Warnings about settings that have no effect.
     pub ignored: Vec<Diagnostic>,
 }
 
-/// A sentence about a key of the file.
+/// An error or warning about a key in a Compose file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Diagnostic {
-    /// Where it stands, as far as the files have it.
+    /// Source location of the key, if known.
     pub location: Option<Location>,
-    /// The key: `services.web.gpus`.
+    /// Dotted key path, such as `services.web.gpus`.
     pub key: String,
-    /// What is to say about it.
+    /// Human-readable message.
     pub text: String,
 }
 
@@ -78,7 +77,7 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// Everything in a project that can't work here.
+/// Error that lists all project settings that cannot be deployed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnsupportedKeys(pub Vec<Diagnostic>);
 
@@ -93,71 +92,72 @@ impl fmt::Display for UnsupportedKeys {
     }
 }
 
-/// The image of a service, as far as it is known.
+/// Resolved information about a service's image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Image {
-    /// The reference that nodes use: with a digest if a registry has the image.
+    /// Reference that nodes use, pinned by digest if the image is in a registry.
     pub reference: String,
-    /// The id of an image that no registry has.
+    /// Image ID, set only if the image is not in a registry.
     pub id: String,
-    /// Paths that the image wants to keep in volumes.
+    /// Paths that the image declares as volumes.
     pub volumes: Vec<String>,
-    /// The TCP ports that it exposes.
+    /// TCP ports that the image exposes.
     pub ports: Vec<u16>,
 }
 
-/// A file of the machine on which the project is.
+/// A file read from the host that holds the project.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostFile {
-    /// What is in it.
+    /// File contents.
     pub content: Vec<u8>,
-    /// Its owner.
+    /// User ID of the owner.
     pub uid: u32,
-    /// Its group.
+    /// Group ID of the owner.
     pub gid: u32,
-    /// Its permissions.
+    /// Unix permission bits.
     pub mode: u32,
 }
 
-/// What the project's files do not say.
+/// Host, image and cluster information that the conversion needs in addition to the project.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Facts {
-    /// The images of services, by key. A service without an entry has the one of its file.
+    /// Resolved images by service name. Services without an entry use their `image` unchanged.
     pub images: BTreeMap<String, Image>,
-    /// The images that are mounted, by their names in the files.
+    /// Resolved images of image mounts, keyed by the reference in the Compose file.
     pub mounted: BTreeMap<String, Image>,
-    /// Files and folders that are mounted, but not there.
+    /// Bind mount sources that do not exist.
     pub missing: BTreeSet<String>,
-    /// The secrets' and configs' files, by path. A path that ends with `/.` is that of an empty folder.
+    /// Source files of secrets and configs, by path. A path ending in `/.` denotes an empty directory.
     pub files: BTreeMap<String, HostFile>,
-    /// External networks that are not the cluster's, but this node's.
+    /// External networks that are local to this node rather than cluster-wide.
     pub node_networks: BTreeSet<String>,
-    /// Keeps the names of secrets from telling what is in them.
+    /// Key mixed into the content hash so that a secret's name does not reveal its contents.
     pub key: String,
-    /// The devices of each node that vendors describe, by their whole names.
+    /// Fully qualified CDI device names, per node.
     pub devices: Vec<Vec<String>>,
     /// The kinds of generic resources that nodes offer.
     pub resource_kinds: BTreeSet<String>,
-    /// Whether tasks may run on other nodes than this one.
+    /// Whether tasks can be scheduled on other nodes.
     pub has_other_nodes: bool,
-    /// Whether the project's files are on this node, and not on a remote client.
+    /// Whether the project files are on this node rather than on a remote client.
     pub is_local: bool,
-    /// Whether the cluster has feature version 0, so that the previous release must be able to run its services.
+    /// Whether the cluster is at feature version 0, which requires specs that the previous release can run.
     pub is_upgrading: bool,
-    /// The host name and the id of this node.
+    /// Hostname and ID of this node.
     pub this_node: Vec<String>,
-    /// The node of a single machine, to evaluate placement constraints. Without it, all constraints are kept.
+    /// The node of a single-node cluster, used to evaluate placement constraints. If `None`, all constraints
+    /// are kept.
     pub only_node: Option<Node>,
 }
 
 impl Facts {
-    /// The file at a path, or all files of the folder there, each with its path below it.
+    /// Returns the file at `path` or, for a directory, all files under it with their relative paths.
     fn files_at<'a>(&'a self, path: &'a str) -> impl Iterator<Item = (&'a str, &'a HostFile)> {
         let below = self.files.range(path.to_owned()..).map_while(move |(file, found)| {
             let rest = file.strip_prefix(path)?;
             Some((rest, found))
         });
-        // `conf.d` is beside `conf`, and not in it.
+        // Require a separator so that `conf` does not match its sibling `conf.d`.
         below.filter_map(|(rest, found)| match rest {
             "" => Some(("", found)),
             rest => Some((rest.strip_prefix('/')?, found)),
@@ -165,16 +165,16 @@ impl Facts {
     }
 }
 
-/// The name of a service in the cluster.
+/// Returns the cluster-wide name of a Compose service.
 pub fn service_name(project: &str, service: &str) -> String {
-    // A name in a cluster is a part of a DNS name, which has 63 letters at most.
+    // Service names are used as DNS labels, which are limited to 63 characters.
     shortened(&format!("{project}_{}", service.replace('.', "-")), 63)
 }
 
-/// The longest name of a secret or config.
+/// Maximum length of a secret or config name.
 const MAX_DATA_NAME_LEN: usize = 64;
 
-/// A name of at most so many letters. Of a longer one, the last letters become a digest of the whole.
+/// Limits `name` to `most` characters. A truncated name ends in a hash of the full name.
 fn shortened(name: &str, most: usize) -> String {
     if name.len() <= most {
         return name.to_owned();
@@ -184,10 +184,10 @@ fn shortened(name: &str, most: usize) -> String {
     format!("{begin}-{}", &digest[..DIGEST_SUFFIX_LEN])
 }
 
-/// So many digits of a digest tell names apart.
+/// Number of hex digits in a hash suffix.
 const DIGEST_SUFFIX_LEN: usize = 10;
 
-/// Collects what is wrong, and what has no effect.
+/// Collects the errors and warnings of a conversion.
 #[derive(Debug, Default)]
 struct Diagnostics {
     impossible: Vec<Diagnostic>,
@@ -195,38 +195,38 @@ struct Diagnostics {
 }
 
 impl Diagnostics {
-    /// Notes that a key can't work.
+    /// Records an error for an unsupported key.
     fn refuse(&mut self, key: impl Into<String>, reason: impl Into<String>) {
         self.impossible.push(Diagnostic { location: None, key: key.into(), text: reason.into() });
     }
 
-    /// Notes that a key has no effect.
+    /// Records a warning for a key that has no effect.
     fn ignore(&mut self, key: impl Into<String>, reason: impl Into<String>) {
         self.ignored.push(Diagnostic { location: None, key: key.into(), text: reason.into() });
     }
 }
 
-/// One service with all that decides about its specification.
+/// A Compose service with the context needed to build its spec.
 struct ServiceContext<'a> {
     project: &'a Project,
     facts: &'a Facts,
-    /// Its key in the file.
+    /// Service name in the Compose file.
     key: &'a str,
     service: &'a Service,
 }
 
 impl ServiceContext<'_> {
-    /// The whole path of one of its keys.
+    /// Returns the full dotted path of a key in this service.
     fn path(&self, key: &str) -> String {
         format!("services.{}.{key}", self.key)
     }
 
-    /// The labels of everything that belongs to it.
+    /// Returns the labels shared by all objects of this service.
     fn labels(&self) -> BTreeMap<String, String> {
         labels([(LABEL_PROJECT, self.project.name.as_str()), (LABEL_SERVICE, self.key)])
     }
 
-    /// Whether another service waits until this one has ended.
+    /// Returns whether another service waits for this one to complete.
     fn is_awaited(&self) -> bool {
         let waits = |service: &Service| {
             service.depends_on.get(self.key).is_some_and(|on| on.condition == Condition::Completed)
@@ -234,7 +234,7 @@ impl ServiceContext<'_> {
         self.project.everyone().any(waits)
     }
 
-    /// Whether its containers end, and are not started again.
+    /// Returns whether the containers run once and are not restarted.
     fn ends(&self) -> bool {
         let policy = self.service.deploy.as_ref().and_then(|deploy| deploy.restart_policy.as_ref());
         match self.service.restart {
@@ -248,19 +248,24 @@ fn labels<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> BTreeMap<S
     pairs.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
-/// Text that must not be read as a template: managers fill in `{{…}}`, Compose files have none.
+/// Escapes `{{` so that managers do not expand a Compose value as a Go template.
 fn literal(text: &str) -> String {
     text.replace("{{", "{{\"{{\"}}")
 }
 
-/// The files with filters of system calls that services name.
+/// Returns the paths of the seccomp profiles that services reference.
 pub fn filter_files(project: &Project) -> Vec<String> {
     let options = project.services.values().flat_map(|service| &service.security_opt);
     let files = options.filter_map(|option| host::seccomp_file(option));
     files.map(|file| crate::path::join(&project.dir, file)).collect()
 }
 
-/// Turns a project into the objects of a cluster.
+/// Converts a project to cluster objects.
+///
+/// # Errors
+///
+/// Returns every setting that cannot be deployed, such as conflicting published ports or an unsupported
+/// network driver.
 pub fn application(project: &Project, facts: &Facts) -> Result<Application, UnsupportedKeys> {
     let mut notes = Diagnostics::default();
     let mut application = Application {
@@ -269,7 +274,7 @@ pub fn application(project: &Project, facts: &Facts) -> Result<Application, Unsu
         configs: data::configs(project, facts, &mut notes),
         ..Application::default()
     };
-    // What a program provides runs in no container.
+    // Provider services have no containers.
     for (key, service) in project.services.iter().filter(|(_, service)| service.provider.is_none()) {
         let subject = ServiceContext { project, facts, key, service };
         let spec = specification(&subject, &application, &mut notes);
@@ -286,11 +291,11 @@ pub fn application(project: &Project, facts: &Facts) -> Result<Application, Unsu
     Ok(application)
 }
 
-/// Two services can't answer at the same port of all nodes.
+/// Rejects ingress ports that are published more than once.
 fn one_port_each(services: &BTreeMap<String, ServiceSpec>, notes: &mut Diagnostics) {
     let ports = |(key, spec)| {
         let meshed = ServiceSpec::ports(spec).iter().filter(|port| port.publish_mode == PublishMode::Ingress);
-        // There may be another one in a range.
+        // Skip ranges, since another port in the range may be free.
         meshed.filter(|port| port.published_port > 0 && port.last_port.is_none()).map(move |port| (key, port))
     };
     let all: Vec<(&String, &PortConfig)> = services.iter().flat_map(ports).collect();
@@ -300,7 +305,7 @@ fn one_port_each(services: &BTreeMap<String, ServiceSpec>, notes: &mut Diagnosti
                 && (other.host_ip.is_none() || port.host_ip.is_none() || other.host_ip == port.host_ip)
         };
         if let Some((other, _)) = all[..index].iter().find(meets) {
-            let reason = format!("port {} is that of {other}, too", port.published_port);
+            let reason = format!("port {} is already published by service {other}", port.published_port);
             notes.refuse(format!("services.{key}.ports"), reason);
         }
     }
@@ -329,7 +334,7 @@ fn specification(
 
 fn networks(project: &Project, notes: &mut Diagnostics) -> Vec<NetworkSpec> {
     let owned = project.networks.iter().filter(|(_, network)| !network.external);
-    // The default network is in the project even if every service says how it is connected.
+    // The project contains the default network even if no service uses it.
     let is_used = |key: &str| {
         project
             .services
@@ -346,25 +351,30 @@ fn network_spec(project: &Project, key: &str, network: &Network, notes: &mut Dia
     let has_own_ipam = !matches!(network.ipam.driver.as_str(), "" | "default");
     let driver = match network.driver.as_str() {
         "" | "overlay" if has_own_ipam => {
-            let reason = "the managers hand out the addresses of a network that spans nodes: set the network's driver to bridge, and each node makes its own";
+            let reason = "overlay networks do not support custom IPAM drivers; set the network's driver to bridge to create a separate network on each node";
             notes.refuse(format!("networks.{key}.ipam.driver"), reason.to_owned());
             "overlay"
         }
-        // A bridge of one host is what an overlay network is on one host, and containers of other hosts join it, too.
+        // On a single host an overlay network behaves like a bridge, and it also extends to other nodes.
         "" | "bridge" | "overlay" if !has_own_ipam => "overlay",
         other @ ("host" | "none" | "null") => {
-            let reason =
-                format!("driver {other:?} is not for networks of a cluster: use the service's network_mode");
+            let reason = format!(
+                "driver {other:?} is not supported for cluster networks; use the service's network_mode \
+                 instead"
+            );
             notes.refuse(format!("networks.{key}.driver"), reason);
             other
         }
-        // Each node makes such a network for its containers: macvlan, or that of a plug-in.
+        // Networks of other drivers (macvlan, plugins) are created locally on each node.
         other => other,
     };
     let (kept, without): (Vec<_>, Vec<_>) =
         network.driver_opts.iter().partition(|(name, _)| !name.starts_with("com.docker.network.bridge."));
     for (name, _) in without.into_iter().filter(|(name, _)| *name != network::HOST_BINDING) {
-        notes.ignore(format!("networks.{key}.driver_opts.{name}"), "the network has no bridge of one host");
+        notes.ignore(
+            format!("networks.{key}.driver_opts.{name}"),
+            "bridge options do not apply to cluster networks",
+        );
     }
     let config = |pool: &crate::model::Pool| IpamConfig {
         subnet: pool.subnet.clone(),
@@ -397,8 +407,10 @@ fn network_spec(project: &Project, key: &str, network: &Network, notes: &mut Dia
     }
 }
 
-/// The part of a subnet from which addresses are chosen. Where services ask for fixed addresses, it is a half without
-/// them. Otherwise a service that starts earlier could get one of these.
+/// Returns the range for dynamic address allocation, or an empty string for the whole subnet.
+///
+/// If services have static addresses, picks a half of the subnet that contains none, so that a service that
+/// starts earlier cannot take one.
 fn range(project: &Project, key: &str, subnet: &str) -> String {
     let Ok(subnet) = Subnet::parse(subnet) else { return String::new() };
     let attachments = project.everyone().filter_map(|service| service.networks.get(key)?.as_ref());
@@ -414,7 +426,7 @@ fn range(project: &Project, key: &str, subnet: &str) -> String {
     free.map(|half| half.to_string()).unwrap_or_default()
 }
 
-/// Whether a service has a network of its own, in which others can find it.
+/// Returns whether a service has its own network endpoint and can be discovered by other services.
 fn has_network(service: &Service) -> bool {
     matches!(&service.network_mode, None | Some(NetworkMode::Network(_)))
 }

@@ -1,15 +1,15 @@
-//! A budget limits what small files can grow into by aliases, `extends`, `include` and variables.
+//! Size budget that bounds the expansion of aliases, `extends`, `include` and variables.
 
 use crate::error::Limit;
 use std::cell::Cell;
 
-/// So many nodes may be copied. A node has some hundred bytes, so a project stays below a few hundred
+/// Maximum number of copied nodes. At a few hundred bytes per node, this caps a project at a few hundred
 /// megabytes.
 const MAX_NODES: u64 = 1_000_000;
-/// So many characters count as a node.
+/// Number of string bytes charged as one node.
 const CHARS_PER_NODE: u64 = 64;
 
-/// What is left.
+/// Remaining budget, in nodes.
 #[derive(Debug)]
 pub struct Budget(Cell<u64>);
 
@@ -20,12 +20,12 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// Pays for a text that is inserted or searched.
+    /// Charges for inserting or scanning `text`.
     pub fn write(&self, text: &str) -> Result<(), Limit> {
         self.spend(text.len() as u64 / CHARS_PER_NODE)
     }
 
-    /// Pays for copied nodes.
+    /// Charges for `amount` copied nodes.
     pub fn spend(&self, amount: u64) -> Result<(), Limit> {
         self.0.set(self.0.get().checked_sub(amount).ok_or(Limit::Size)?);
         Ok(())

@@ -1,4 +1,4 @@
-//! The canonical form of a tree: each short form becomes the long one that says the same.
+//! Canonicalization: expands short syntax to the equivalent long syntax.
 
 use crate::budget::Budget;
 use crate::error::{Cause, Fault, Within};
@@ -6,14 +6,14 @@ use crate::merge::{dependency, names, with_context};
 use crate::tree::{Map, Node, Value};
 use crate::{mounts, ports};
 
-/// What to do with a text that cannot be read yet, because its variables are still in it.
+/// Policy for values that fail to parse, possibly because they contain uninterpolated variables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnUnresolved {
     Refuse,
     Keep,
 }
 
-/// Brings a whole tree into its canonical form.
+/// Canonicalizes a whole tree in place.
 pub fn canonical(model: &mut Node, unread: OnUnresolved, budget: &Budget) -> Result<(), Fault> {
     for (name, service) in model.get_mut("services").into_iter().flat_map(Node::children_mut) {
         for (key, value) in service.children_mut() {
@@ -75,7 +75,7 @@ fn or_keep(long: Result<Node, Cause>, item: &Node, unread: OnUnresolved) -> Resu
     }
 }
 
-/// Replaces each text of a list.
+/// Replaces each string item of a list with its long form.
 fn each_text(node: &mut Node, long: impl Fn(&str, &Node) -> Result<Node, Fault>) -> Result<(), Fault> {
     for (index, item) in node.list_mut().into_iter().flatten().enumerate() {
         if let Value::Text(text) = &item.value {
@@ -85,7 +85,7 @@ fn each_text(node: &mut Node, long: impl Fn(&str, &Node) -> Result<Node, Fault>)
     Ok(())
 }
 
-/// A scalar becomes a list of one.
+/// Wraps a string in a single-item list.
 fn to_list(node: &mut Node) {
     if let Value::Text(_) = &node.value {
         let item = Node { value: std::mem::take(&mut node.value), ..*node };
@@ -139,12 +139,12 @@ fn publish(node: &mut Node, unread: OnUnresolved, budget: &Budget) -> Result<(),
             Value::Map(_) => long.push(item.clone()),
             value => match ports::long(&value.to_string(), item.at) {
                 Ok(ports) => {
-                    // A range of a few characters can be thousands of ports.
+                    // A short range can expand to thousands of ports.
                     let weight = ports.len() as u64 * ports.first().map_or(0, Node::weight);
                     budget.spend(weight).map_err(|limit| item.fault(limit)).within(index)?;
                     long.extend(ports);
                 }
-                // One unread text keeps the whole list as it is.
+                // Leave the whole list unchanged if any entry cannot be parsed.
                 Err(_) if unread == OnUnresolved::Keep => return Ok(()),
                 Err(cause) => return Err(item.fault(cause)).within(index),
             },
@@ -169,7 +169,7 @@ fn build(node: &mut Node, unread: OnUnresolved) -> Result<(), Fault> {
     Ok(())
 }
 
-/// A list of `KEY=value` becomes a map.
+/// Converts a list of `KEY=value` strings to a map.
 fn pairs(node: &mut Node, unread: OnUnresolved) -> Result<(), Fault> {
     let Some(list) = node.list() else { return Ok(()) };
     let mut map = Map::new();
@@ -205,7 +205,7 @@ fn ssh(node: &mut Node) -> Result<(), Fault> {
     Ok(())
 }
 
-/// `external: {name: x}` is an old form of `external: true` with `name: x`.
+/// Rewrites the legacy `external: {name: x}` to `external: true` and `name: x`.
 fn external(resource: &mut Node) -> Result<(), Fault> {
     let Some(external) = resource.get_mut("external") else { return Ok(()) };
     let Value::Map(old) = &external.value else { return Ok(()) };

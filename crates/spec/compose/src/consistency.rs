@@ -1,4 +1,4 @@
-//! Checks of references between services and resources, and of keys that contradict each other.
+//! Validates references between services and resources, and detects conflicting keys.
 
 mod cycle;
 mod limits;
@@ -40,7 +40,7 @@ pub fn check(project: &Project, tree: &Node) -> Result<(), Fault> {
     cycle::check(project, tree)
 }
 
-/// An error about a path in the tree. Its place is that of the last node on the path that exists.
+/// Creates an error for `path`, located at the deepest node of the path that exists.
 pub fn fault(tree: &Node, path: &[&str], cause: Cause) -> Fault {
     let mut node = tree;
     for step in path {
@@ -52,7 +52,7 @@ pub fn fault(tree: &Node, path: &[&str], cause: Cause) -> Fault {
     Fault { path: path.iter().rev().map(step).collect(), ..Fault::new(node.at, cause) }
 }
 
-/// One service among the others.
+/// Context for validating one service.
 struct Check<'a> {
     project: &'a Project,
     tree: &'a Node,
@@ -161,7 +161,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Two mounts cannot have the same target.
+    /// Checks that mount targets are unique and that watch rules have a target where required.
     fn targets(&self) -> Result<(), Fault> {
         let memory = self.service.tmpfs.iter().map(|tmpfs| tmpfs.target.as_str());
         let mounts = self.service.volumes.iter().map(|Mount { target, .. }| target.as_str());

@@ -1,12 +1,11 @@
-//! Items that name the same thing: of two ports, mounts or variables with one name, the later takes the place
-//! of the earlier.
+//! Deduplicates lists of ports, mounts, variables and similar items. The last entry for a key wins.
 
 use crate::error::{Fault, Within};
 use crate::mounts;
 use crate::tree::{Map, Node, Value};
 use std::collections::HashMap;
 
-/// Removes items of lists that later items replace, in the whole tree.
+/// Deduplicates all keyed lists in the tree.
 pub fn unique(model: &mut Node) -> Result<(), Fault> {
     for (name, service) in model.get_mut("services").into_iter().flat_map(Node::children_mut) {
         self::service(service).within(name).within("services")?;
@@ -65,7 +64,8 @@ fn service(service: &mut Node) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Gives the name of an item, or nothing for an item of a wrong type, which the schema refuses later.
+/// Extracts an item's deduplication key. Yields `None` for an item of the wrong type, which schema validation
+/// rejects later.
 type Index<'a> = &'a dyn Fn(&Node) -> Result<Option<String>, Fault>;
 
 fn keep_last(parent: &mut Node, key: &str, index: Index) -> Result<(), Fault> {

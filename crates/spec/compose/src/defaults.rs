@@ -1,10 +1,10 @@
-//! Values that follow from others in one file, and rules that the schema cannot express.
+//! Default values, and validation rules that the schema cannot express.
 
 use crate::error::{Cause, Fault, Within};
 use crate::position::Step;
 use crate::tree::{Node, Value};
 
-/// Adds the defaults of the long forms.
+/// Fills in the default values of long-syntax entries.
 pub fn defaults(model: &mut Node) {
     for (_, service) in model.get_mut("services").into_iter().flat_map(Node::children_mut) {
         if let Some(build) = service.get_mut("build") {
@@ -27,7 +27,7 @@ pub fn defaults(model: &mut Node) {
     }
 }
 
-/// All requests for devices, with their paths in the service.
+/// Returns all device requests of a service with their key paths.
 fn device_requests(service: &mut Node) -> Vec<(Vec<Step>, &mut Node)> {
     let mut found = Vec::new();
     for (key, value) in service.map_mut().into_iter().flatten() {
@@ -49,7 +49,7 @@ fn device_requests(service: &mut Node) -> Vec<(Vec<Step>, &mut Node)> {
     found
 }
 
-/// Checks keys that exclude or need each other.
+/// Checks mutually exclusive and required keys.
 pub fn check(model: &mut Node) -> Result<(), Fault> {
     for (name, volume) in model.get("volumes").and_then(Node::map).into_iter().flatten() {
         external(volume).within(name).within("volumes")?;

@@ -1,5 +1,5 @@
-//! Environment files: lines of `NAME=value` with quotes, escapes, comments and variables, or raw as `docker
-//! run` reads them.
+//! Parser for environment files, in dotenv syntax (quotes, escapes, comments, interpolation) or the raw
+//! format of `docker run`.
 
 use crate::budget::Budget;
 use crate::error::InvalidEnvLine;
@@ -7,18 +7,18 @@ use crate::template::{self, Scope, Unset};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// Names and values of variables.
+/// Environment variables by name.
 pub type Variables = BTreeMap<String, String>;
 
-/// An error and its line, from 1.
+/// A parse error with its 1-based line number.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Fault {
     pub line: u32,
     pub reason: InvalidEnvLine,
 }
 
-/// Reads a file into the variables that earlier files gave. `outer` has precedence where a value names a
-/// variable, and gives a value to names without one.
+/// Parses a dotenv file into `variables`. `outer` takes precedence during interpolation and supplies the
+/// values of bare names.
 pub fn read(
     text: &str,
     variables: &mut Variables,
@@ -52,13 +52,13 @@ pub fn read(
     Ok(())
 }
 
-/// The line in which a part of the text begins.
+/// Returns the 1-based line on which `part`, a suffix of `text`, starts.
 fn line(text: &str, part: &str) -> u32 {
     let before = &text.as_bytes()[..text.len() - part.len()];
     u32::try_from(before.iter().filter(|byte| **byte == b'\n').count()).unwrap_or(u32::MAX).saturating_add(1)
 }
 
-/// Skips space and comments.
+/// Skips whitespace and comments. Returns `None` at the end of the input.
 fn next(text: &str) -> Option<&str> {
     let mut rest = text.trim_start();
     while rest.starts_with('#') {
@@ -69,7 +69,7 @@ fn next(text: &str) -> Option<&str> {
 
 enum Name<'t> {
     Set(&'t str),
-    /// A line that holds only a name.
+    /// A bare name, whose value comes from the outer environment.
     Inherited(&'t str),
 }
 
@@ -109,7 +109,7 @@ fn value<'t>(text: &'t str, scope: &Scope) -> Result<(String, &'t str), InvalidE
     }
 }
 
-/// Reads up to the closing quote. A backslash protects the quote; before other characters it stays.
+/// Reads up to the closing quote. A backslash escapes the quote and is preserved before any other character.
 fn quoted(text: &str, quote: char) -> Result<(String, &str), InvalidEnvLine> {
     let mut value = String::new();
     let mut chars = text.char_indices();
@@ -127,8 +127,7 @@ fn quoted(text: &str, quote: char) -> Result<(String, &str), InvalidEnvLine> {
     Err(InvalidEnvLine::UnclosedQuote)
 }
 
-/// Replaces `\n`, `\t`, `\0123`… `\$` becomes `$$`, which protects the dollar sign from the expansion that
-/// follows.
+/// Expands escapes such as `\n`, `\t` and `\0123`. `\$` becomes `$$` so that it survives interpolation.
 fn unescaped(text: &str) -> String {
     let mut result = String::with_capacity(text.len());
     let mut rest = text;
@@ -168,7 +167,7 @@ fn unescaped(text: &str) -> String {
     result + rest
 }
 
-/// Reads a file in which quotes and dollar signs mean nothing.
+/// Parses a raw environment file, in which quotes and dollar signs are literal.
 pub fn read_raw(
     text: &str,
     variables: &mut Variables,
@@ -194,7 +193,7 @@ pub fn read_raw(
 mod tests {
     use super::*;
 
-    /// Docker makes a variable without a name of such a line, with `LAST` as its value.
+    /// Docker Compose parses this line as an unnamed variable with the value `LAST`.
     #[test]
     fn a_name_at_the_end_of_a_file_needs_no_line_break() {
         let mut found = Variables::new();

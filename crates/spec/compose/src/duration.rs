@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The nanoseconds of a unit.
+/// Returns the length of a unit in nanoseconds.
 fn unit(name: &str) -> Option<u64> {
     Some(match name {
         "ns" => 1,
@@ -17,7 +17,7 @@ fn unit(name: &str) -> Option<u64> {
     })
 }
 
-/// Parses a duration. `0` needs no unit; negative durations mean nothing here.
+/// Parses a duration. `0` needs no unit, and negative durations are rejected.
 pub fn parse(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);

@@ -1,4 +1,4 @@
-//! An error says where it is, which key it is about, and what is wrong.
+//! Errors with a source location, key path and cause.
 
 mod detail;
 
@@ -8,16 +8,16 @@ use crate::position::{Mark, Step};
 use crate::suggest::Hint;
 use std::fmt;
 
-/// Why files do not make a project.
+/// Error returned when a project cannot be loaded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
-    /// Where the cause stands. An error about the command line or the environment has no place.
+    /// Source location, or `None` for errors in the command line or environment.
     pub location: Option<Location>,
-    /// The key, such as `services.web.ports[1]`; empty for the whole file.
+    /// Key path, such as `services.web.ports[1]`. Empty if the error concerns the whole file.
     pub path: String,
-    /// What is wrong.
+    /// The specific problem.
     pub cause: Cause,
-    /// Variables that are used, but have no value. One of them may be the reason.
+    /// Variables that were referenced but not set, which may explain the error.
     pub unset: Vec<String>,
 }
 
@@ -35,14 +35,14 @@ impl fmt::Display for Error {
     }
 }
 
-/// A place in a file.
+/// A position in a source file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Location {
     /// The file's path.
     pub file: String,
-    /// The line, from 1.
+    /// 1-based line number.
     pub line: u32,
-    /// The column in characters, from 1.
+    /// 1-based column, in characters.
     pub column: u32,
 }
 
@@ -52,67 +52,67 @@ impl fmt::Display for Location {
     }
 }
 
-/// What can be wrong with Compose files.
+/// The kinds of error that can occur while loading Compose files.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Cause {
-    /// The text is not YAML.
+    /// The file is not valid YAML.
     #[error("invalid YAML: {0}")]
     Syntax(String),
-    /// The file holds bytes that are not UTF-8.
+    /// The file is not valid UTF-8.
     #[error("the file is not UTF-8 text")]
     Encoding,
-    /// The same key stands twice in a map.
-    #[error("the key {key:?} is already set in line {line}")]
+    /// A map contains a duplicate key.
+    #[error("key {key:?} is already defined on line {line}")]
     Duplicate {
-        /// The key.
+        /// The duplicated key.
         key: String,
-        /// Where it stands first.
+        /// Line of the first occurrence.
         line: u32,
     },
-    /// A key that is a number, a boolean, a list…
-    #[error("the key {0} must be text: put it into quotes")]
+    /// A map key is not a string.
+    #[error("key {0} must be a string; enclose it in quotes")]
     Key(String),
-    /// An alias whose anchor contains it.
-    #[error("the alias stands in its own anchor")]
+    /// An anchored node contains an alias to itself.
+    #[error("recursive alias: the anchor contains itself")]
     Circle,
-    /// `<<` with something other than maps.
+    /// The value of a `<<` merge key is not a map or a list of maps.
     #[error("<< takes a map or a list of maps")]
     Merge,
-    /// The work or the memory that the files need has no measure.
+    /// The files exceed a resource limit.
     #[error("{0}")]
     Limit(Limit),
-    /// A file that cannot be read.
-    #[error("read {file}: {reason}")]
+    /// A file cannot be read.
+    #[error("failed to read {file}: {reason}")]
     Read {
         /// The file's path.
         file: String,
-        /// The reason.
+        /// The error that the host reported.
         reason: ReadError,
     },
-    /// A file in a repository or a registry, of which there is no copy here.
-    #[error("{0} is not on this machine; only local files can be read")]
+    /// A Git or OCI resource has no local copy.
+    #[error("{0} is a remote resource; only local files can be read")]
     Remote(String),
-    /// A project that is to go elsewhere needs something that stays on this machine.
+    /// The project cannot be made portable because it depends on local resources.
     #[error("{0}")]
     Stays(&'static str),
-    /// No file was named, and none was found.
-    #[error("no compose.yaml in {0} or above it; name a file with --file")]
+    /// No Compose file was specified or discovered.
+    #[error("no compose.yaml found in {0} or its parent directories; specify a file with --file")]
     NoFile(String),
-    /// The files hold nothing.
+    /// The Compose files are empty.
     #[error("the file is empty")]
     Empty,
-    /// A key that Compose does not know.
+    /// A key is not in the Compose schema.
     #[error("unknown key {key:?}{hint}")]
     Unknown {
-        /// The key.
+        /// The unknown key.
         key: String,
-        /// What may have been meant.
+        /// Suggested correction.
         hint: Hint,
     },
-    /// A service that stands at the top of the file.
-    #[error("services stand below `services:`, so {0} must move there")]
+    /// A service is defined at the top level of the file.
+    #[error("service {0} must be defined under `services:`")]
     Outside(String),
-    /// A value of the wrong type.
+    /// A value has the wrong type or format.
     #[error("expected {expected}, found {found}")]
     Type {
         /// The types that are allowed.
@@ -120,141 +120,146 @@ pub enum Cause {
         /// The type of the value.
         found: String,
     },
-    /// A text that is none of the words for its key.
+    /// A string is not one of the allowed values.
     #[error("{found:?} is not one of {}{hint}", words.join(", "))]
     Word {
-        /// The value.
+        /// The rejected value.
         found: String,
-        /// The words that are allowed.
+        /// The allowed values.
         words: Vec<String>,
-        /// What may have been meant.
+        /// Suggested correction.
         hint: Hint,
     },
-    /// A key that must be there.
-    #[error("the key {0} is missing")]
+    /// A required key is missing.
+    #[error("{0} is required")]
     Missing(String),
-    /// An item that stands twice in a list of distinct ones.
-    #[error("the item stands twice in the list")]
+    /// A list of unique items contains a duplicate.
+    #[error("duplicate list item")]
     Repeated,
-    /// A number that is too small or too large.
+    /// A number is out of range.
     #[error("{value} is too {}", outside(*value, *least, *most))]
     Range {
-        /// The number.
+        /// The rejected number.
         value: i64,
-        /// The smallest that is allowed.
+        /// Inclusive minimum.
         least: i64,
-        /// The largest that is allowed.
+        /// Inclusive maximum.
         most: i64,
     },
-    /// The short form of a port that cannot be read.
+    /// A port in short syntax is invalid.
     #[error("the port {port:?} {reason}")]
     Port {
         /// The port as it is written.
         port: String,
-        /// What is wrong with it.
+        /// The parse error.
         reason: InvalidPort,
     },
-    /// The short form of a mount that cannot be read.
+    /// A mount in short syntax is invalid.
     #[error("the volume {mount:?} {reason}")]
     Mount {
         /// The mount as it is written.
         mount: String,
-        /// What is wrong with it.
+        /// The parse error.
         reason: InvalidMount,
     },
-    /// Keys whose values do not fit each other.
+    /// Two settings conflict.
     #[error("{0}")]
     Contradiction(Contradiction),
-    /// A variable in the value cannot be replaced.
+    /// Variable interpolation failed.
     #[error("{0}")]
     Variable(TemplateError),
-    /// Two files give values that cannot be merged.
+    /// Values from two files have incompatible types and cannot be merged.
     #[error("{found} cannot override {base}")]
     Override {
-        /// The type of the value so far.
+        /// Type of the base value.
         base: String,
-        /// The type of the value that should replace it.
+        /// Type of the overriding value.
         found: String,
     },
-    /// Keys that exclude each other.
-    #[error("{0} and {1} exclude each other")]
+    /// Two mutually exclusive keys are both set.
+    #[error("{0} and {1} are mutually exclusive")]
     Exclusive(String, String),
-    /// A reference to something that does not exist.
-    #[error("there is no {kind} {name:?}{hint}")]
+    /// A referenced service or resource is not defined.
+    #[error("undefined {kind} {name:?}{hint}")]
     Undefined {
-        /// `service`, `network`, `volume`…
+        /// Kind of object, such as `service`, `network` or `volume`.
         kind: &'static str,
-        /// The name.
+        /// The undefined name.
         name: String,
-        /// What may have been meant.
+        /// Suggested correction.
         hint: Hint,
     },
-    /// A service that others need, but whose profiles are not active.
-    #[error("the service {name:?} is disabled; its profiles are {}", profiles.join(", "))]
+    /// A required service is disabled because none of its profiles is active.
+    #[error("the service {name:?} is disabled; enable one of its profiles: {}", profiles.join(", "))]
     Disabled {
-        /// The service.
+        /// Name of the disabled service.
         name: String,
         /// The profiles that would enable it.
         profiles: Vec<String>,
     },
-    /// Services that wait for each other, or files that include each other.
-    #[error("a circle: {}", .0.join(" → "))]
+    /// `depends_on`, `extends` or `include` references form a cycle.
+    #[error("cycle detected: {}", .0.join(" → "))]
     Loop(Vec<String>),
-    /// An included resource that exists with other values.
-    #[error("an included file defines the same name with other values")]
+    /// An included file redefines a resource with different settings.
+    #[error("conflicts with a different definition in an included file")]
     Conflict,
-    /// An environment file is wrong.
+    /// An environment file is invalid.
     #[error("{file}:{line}: {reason}")]
     EnvironmentFile {
         /// The file's path.
         file: String,
-        /// The line, from 1.
+        /// 1-based line number.
         line: u32,
-        /// What is wrong.
+        /// The parse error.
         reason: InvalidEnvLine,
     },
-    /// The project's name has other characters than it may have.
+    /// The project name contains invalid characters.
     #[error(
-        "the project name {0:?} needs a lower-case letter or a digit first, and then only these, '-' and '_'"
+        "invalid project name {0:?}: must start with a lowercase letter or digit and contain only \
+         lowercase letters, digits, '-' and '_'"
     )]
     Name(String),
-    /// Neither the files nor the folder give the project a name.
+    /// No project name is set, and none can be derived from the directory.
     #[error("the project has no name; set one with `name:` or --project-name")]
     Nameless,
 }
 
 fn outside(value: i64, least: i64, most: i64) -> String {
-    if value < least { format!("small: the least is {least}") } else { format!("large: the most is {most}") }
+    if value < least {
+        format!("small: the minimum is {least}")
+    } else {
+        format!("large: the maximum is {most}")
+    }
 }
 
 impl Cause {
-    /// An error about a text that does not have the form it needs.
+    /// Creates an error for a string that does not have the expected format.
     pub(crate) fn form(expected: &str, found: &str) -> Cause {
         Cause::Type { expected: expected.to_owned(), found: format!("{found:?}") }
     }
 }
 
-/// A limit that keeps hostile files from using all time or memory.
+/// A resource limit that protects against malicious files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Limit {
-    /// Lists and maps in each other.
+    /// Maximum nesting depth.
     #[error("lists and maps are nested too deeply")]
     Depth,
-    /// Aliases, `extends`, `include` and variables make a huge model of small files.
-    #[error("the files would grow into too large a model")]
+    /// Maximum size after expanding aliases, `extends`, `include` and variables.
+    #[error("the project is too large after expansion")]
     Size,
 }
 
-/// Why a file cannot be read.
+/// Error that a host returns when it cannot read a file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// There is none.
+    /// The file does not exist.
     #[error("no such file")]
     Missing,
-    /// It is a folder.
-    #[error("it is a folder")]
+    /// The path is a directory.
+    #[error("is a directory")]
     Dir,
-    /// Anything else, in the system's words.
+    /// Any other error, with the operating system's message.
     #[error("{0}")]
     Other(String),
 }
@@ -271,11 +276,11 @@ impl From<Limit> for Cause {
     }
 }
 
-/// An error on its way up. Each map and list that it leaves adds its step to the path.
+/// Internal error that accumulates its key path as it propagates up the tree.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Fault {
     pub at: Option<Mark>,
-    /// The last step comes first.
+    /// Key path, innermost segment first.
     pub path: Vec<Step>,
     pub cause: Box<Cause>,
 }
@@ -285,7 +290,7 @@ impl Fault {
         Fault { at: (at != Mark::default()).then_some(at), path: Vec::new(), cause: Box::new(cause.into()) }
     }
 
-    /// An error that is about no place in a Compose file.
+    /// Creates an error without a source location.
     pub fn nowhere(cause: impl Into<Cause>) -> Fault {
         Fault::new(Mark::default(), cause)
     }
@@ -295,7 +300,7 @@ impl Fault {
         self
     }
 
-    /// The path as users write it: `services.web.ports[1]`.
+    /// Formats the key path, for example as `services.web.ports[1]`.
     pub fn path(&self) -> String {
         let mut text = String::new();
         for step in self.path.iter().rev() {
@@ -309,7 +314,7 @@ impl Fault {
     }
 }
 
-/// Adds a step to the path of an error.
+/// Extension trait that prepends a segment to an error's key path.
 pub trait Within<T> {
     fn within(self, step: impl Into<Step>) -> Result<T, Fault>;
 }

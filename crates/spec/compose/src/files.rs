@@ -1,4 +1,4 @@
-//! Files with variables and labels of a service.
+//! Resolves a service's `env_file` and `label_file`.
 
 use crate::dotenv::{self, Variables};
 use crate::error::{Cause, Fault, ReadError};
@@ -6,7 +6,7 @@ use crate::load::Loader;
 use crate::model::{Requirement, Service};
 use crate::project_env::read_text;
 
-/// Moves the variables of `env_file` into `environment`, where those of the Compose file win.
+/// Merges `env_file` into `environment`. Explicit `environment` entries take precedence.
 pub fn environment(service: &mut Service, project: &Variables, loader: &Loader) -> Result<(), Fault> {
     for (name, value) in &mut service.environment {
         if value.is_none() {

@@ -1,11 +1,10 @@
-//! Interpolation replaces the variables of a tree, and then gives the values of some keys the types they
-//! need.
+//! Interpolates variables in a tree and coerces the results to the types that their keys require.
 
 use crate::error::{Cause, Fault, Within};
 use crate::template::{self, Scope};
 use crate::tree::{Node, Value};
 
-/// Replaces all variables in the texts of a tree. Keys stay as they are.
+/// Substitutes variables in all string values. Map keys are left unchanged.
 pub fn interpolate(node: &mut Node, scope: &Scope) -> Result<(), Fault> {
     if let Value::Text(text) = &node.value {
         if text.contains('$') {
@@ -20,7 +19,7 @@ pub fn interpolate(node: &mut Node, scope: &Scope) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The type that a key takes, if its value is text.
+/// Target type for coercing a string value.
 #[derive(Debug, Clone, Copy)]
 enum Cast {
     Whole,
@@ -30,7 +29,7 @@ enum Cast {
 
 use Cast::{Number, Switch, Whole};
 
-/// `*` is any key and any item of a list.
+/// Coercion rules for service keys. `*` matches any key or list item.
 const SERVICE: &[(&[&str], Cast)] = &[
     (&["cpu_count"], Whole),
     (&["cpu_percent"], Number),
@@ -76,7 +75,8 @@ const NETWORK: &[(&[&str], Cast)] = &[
 
 const EXTERNAL: &[(&[&str], Cast)] = &[(&["external"], Switch)];
 
-/// Turns texts into numbers and booleans where a key takes those: `"5"` and `${COUNT}` are valid replicas.
+/// Coerces strings to numbers and booleans where required, so that `"5"` and `${COUNT}` are valid for
+/// `replicas`.
 pub fn cast(model: &mut Node) -> Result<(), Fault> {
     for (section, rules) in [
         ("services", SERVICE),
@@ -109,7 +109,7 @@ fn cast_at(node: &mut Node, path: &[&str], to: Cast) -> Result<(), Fault> {
 fn convert(node: &mut Node, to: Cast) -> Result<(), Fault> {
     let Some(text) = node.text() else { return Ok(()) };
     let (value, expected) = match to {
-        Whole => (text.parse().ok().map(Value::Int), "a whole number"),
+        Whole => (text.parse().ok().map(Value::Int), "an integer"),
         Number => (text.parse().ok().map(Value::Float), "a number"),
         Switch => (switch(text).map(Value::Bool), "true or false"),
     };
@@ -118,7 +118,7 @@ fn convert(node: &mut Node, to: Cast) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Reads a boolean, also in the words of YAML 1.1.
+/// Parses a boolean, including YAML 1.1 forms such as `yes` and `off`.
 pub fn switch(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "y" | "yes" | "on" => Some(true),

@@ -1,8 +1,9 @@
-//! Compose files: everything that can be known of a project without starting it.
+//! Loads, validates and prints Compose files, and converts projects to cluster objects.
 //!
-//! The answers are those of `docker compose config` 2.40. Recorded cases in `tests/cases` prove it, and say
-//! why where they differ. The crate opens no file: whoever uses it gives a [`Host`] that reads files and
-//! knows the variables.
+//! [`load()`] turns a [`Request`] into a [`Project`]. Results match `docker compose config` 2.40, as verified
+//! by the recorded cases in `tests/cases`, which also explain each intentional difference.
+//!
+//! # Examples
 //!
 //! ```
 //! use gantry_compose::{Host, Request, ReadError, Variables, load};
@@ -28,33 +29,35 @@
 //! # Ok::<(), gantry_compose::Error>(())
 //! ```
 //!
-//! # The way of a project
+//! # Loading pipeline
 //!
 //! ```text
-//! Request ── project_env ───► files, folder, variables
+//! Request ── project_env ───► files, directory, variables
 //!   each file: yaml ─► interpolate ─► extends ─► include ─► merge ─► dedup ─► schema ─► canonical
 //!   then: defaults ─► resolve ─► normalize ─► model ─► select ─► consistency ─► Project ─► output
 //! ```
 //!
-//! | module | what it does |
-//! |---|---|
-//! | `project_env`, `dotenv` | finds the files, and reads `.env` |
-//! | `yaml`, `tree`, `position` | YAML to trees whose nodes know their places; types as Go's library decides them |
-//! | `template`, `interpolate` | variables and the types that they get |
-//! | `load`, `load::extends`, `load::include` | other files |
-//! | `merge`, `dedup` | the rule of each key when two files have it |
-//! | `schema` | known keys and their types |
-//! | `canonical`, `ports`, `mounts`, `defaults` | short forms to long ones, defaults of single values |
-//! | `resolve`, `normalize` | paths, values of variables, and what follows from the whole project |
-//! | [`model`] | the typed model, each key once: its name, its type, its meaning |
-//! | `select`, `consistency`, `files` | profiles, references, `env_file` and `label_file` |
-//! | [`locations`](Locations) | where each key stands, for what is found out later |
-//! | [`application`] | what a cluster needs to run the project |
-//! | `portable` | one file for other machines |
-//! | `output`, `raw` | YAML and JSON, with values or with variables |
+//! - `project_env`, `dotenv`: file discovery and `.env` parsing.
+//! - `yaml`, `tree`, `position`: YAML trees with source positions and Go-compatible scalar types.
+//! - `template`, `interpolate`: variable substitution and type coercion.
+//! - `load`, `load::extends`, `load::include`: loading of referenced files.
+//! - `merge`, `dedup`: per-key rules for merging files.
+//! - `schema`: known keys and their types.
+//! - `canonical`, `ports`, `mounts`, `defaults`: short syntax expansion and default values.
+//! - `resolve`, `normalize`: paths, environment values and project-wide implicit settings.
+//! - [`model`]: the typed project model.
+//! - `select`, `consistency`, `files`: profiles, reference checks, `env_file` and `label_file`.
+//! - [`locations`](Locations): source locations of keys, for later diagnostics.
+//! - [`application`]: conversion to cluster objects.
+//! - `portable`: export as a single file for use on other hosts.
+//! - `output`, `raw`: YAML and JSON output, with or without interpolation.
 //!
-//! Files are foreign input. Nesting has a limit, and what aliases, variables, ranges of ports and other files
-//! add is paid from one [`budget`](Limit::Size), so small files cannot fill the memory.
+//! # Invariants
+//!
+//! - The crate performs no I/O. Files and environment variables come from the caller's [`Host`].
+//! - Input is untrusted. Nesting is limited, and the expansion of aliases, variables, port ranges and
+//!   referenced files is charged to a shared [size budget](Limit::Size), so a small file cannot exhaust
+//!   memory.
 
 pub mod application;
 mod budget;

@@ -1,4 +1,4 @@
-//! Loading brings the files of a project together in one tree.
+//! Loads a project's files and merges them into one tree.
 
 mod extends;
 mod include;
@@ -18,18 +18,18 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::sync::Arc;
 
-/// To read a file another time costs as much as so many nodes.
+/// Budget charged for reading the same file again, in nodes.
 const REREAD_COST: u64 = 500;
 
-/// What all files of a project share.
+/// State shared while loading all files of a project.
 pub struct Loader<'a> {
     pub host: &'a dyn Host,
     pub budget: Budget,
-    /// The paths of the files that were read; a mark names one by its number.
+    /// Paths of the files read so far, which marks refer to by number.
     pub sources: RefCell<Vec<String>>,
-    /// Whether variables are replaced, or stay as they are.
+    /// Whether to interpolate variables.
     pub interpolation: Interpolation,
-    /// Variables without a value.
+    /// Variables that were referenced but not set.
     pub unset: Unset,
     pub home: Option<String>,
 }
@@ -40,12 +40,12 @@ pub enum Interpolation {
     Keep,
 }
 
-/// Files that are merged, and what their relative paths and variables mean.
+/// Context for a set of files that are merged together: their base directory and variables.
 pub struct Group<'a> {
-    /// Absolute.
+    /// Absolute base directory for relative paths.
     pub dir: &'a str,
     pub variables: &'a Variables,
-    /// Files whose `include` led here.
+    /// Chain of files that included this group.
     pub includers: &'a [String],
 }
 
@@ -55,7 +55,7 @@ impl Loader<'_> {
         let text = read_text(path, self.host)?;
         let mut sources = self.sources.borrow_mut();
         if sources.iter().any(|source| source == path) {
-            // Files that include each other twice would be read more often with each level.
+            // Including a file twice at each level would otherwise take exponential time.
             self.budget.spend(REREAD_COST).and_then(|()| self.budget.write(&text)).map_err(Fault::nowhere)?;
         }
         sources.push(path.to_owned());
@@ -64,7 +64,7 @@ impl Loader<'_> {
         yaml::read(&text, number, &self.budget)
     }
 
-    /// Merges the files of a group, and completes what follows from them alone.
+    /// Merges the files of a group, applies defaults and validates the result.
     pub fn group(&self, files: Vec<(String, Vec<Document>)>, group: &Group) -> Result<Node, Fault> {
         let mut model = Node::new(Value::Map(Map::new()), crate::position::Mark::default());
         for (path, documents) in files {
@@ -86,7 +86,7 @@ impl Loader<'_> {
         group: &Group,
         bases: &Bases,
     ) -> Result<Node, Fault> {
-        // Each document costs a walk through all that was read before.
+        // Merging a document traverses the whole accumulated tree.
         self.budget.spend(model.weight() / 4).map_err(|limit| document.root.fault(limit))?;
         self.prepare(&mut document.root, group.variables)?;
         bases.extend(&mut document, path)?;
@@ -102,7 +102,7 @@ impl Loader<'_> {
         Ok(model)
     }
 
-    /// Replaces variables, and refuses what is no map.
+    /// Checks that the root is a map and interpolates its variables.
     pub fn prepare(&self, root: &mut Node, variables: &Variables) -> Result<(), Fault> {
         if root.map().is_none() {
             let found = root.value.kind().to_owned();
@@ -117,7 +117,7 @@ impl Loader<'_> {
         interpolate::cast(root)
     }
 
-    /// Brings a tree into its canonical form, in which items can be the same that did not look it.
+    /// Canonicalizes a tree and removes the duplicates that this reveals.
     pub fn shorten(&self, model: &mut Node) -> Result<(), Fault> {
         let unread = match self.interpolation {
             Interpolation::Replace => OnUnresolved::Refuse,
@@ -127,7 +127,7 @@ impl Loader<'_> {
         dedup::unique(model)
     }
 
-    /// The project's name in the files, if they give it one.
+    /// Returns the interpolated top-level `name` from the last file that sets one.
     pub fn name(
         &self,
         files: &[(String, Vec<Document>)],

@@ -1,4 +1,4 @@
-//! Where the keys of a project stand in its files. What is found out later can name a line, too.
+//! Source locations of a project's keys, so that errors found after loading can point to a line.
 
 use crate::error::Location;
 use crate::position::Mark;
@@ -6,14 +6,14 @@ use crate::tree::{Node, Value};
 use std::fmt;
 use std::sync::Arc;
 
-/// The places of all keys in the merged files.
+/// Index from key paths to their locations in the Compose files.
 #[derive(Clone, Default)]
 pub struct Locations {
     tree: Arc<Node>,
     files: Arc<[String]>,
 }
 
-/// Projects are the same wherever their keys stand.
+/// Locations do not affect project equality.
 impl PartialEq for Locations {
     fn eq(&self, _: &Locations) -> bool {
         true
@@ -31,7 +31,8 @@ impl Locations {
         Locations { tree: Arc::new(tree), files: files.into() }
     }
 
-    /// The place of a key such as `services.web.ports[1]`, or of the nearest one above it that is in the files.
+    /// Returns the location of a key such as `services.web.ports[1]`, or of its closest ancestor that appears
+    /// in the files.
     pub fn find(&self, key: &str) -> Option<Location> {
         let (mut node, mut rest, mut at) = (&*self.tree, key, None);
         while let Some((next, left)) = step(node, rest) {
@@ -43,15 +44,18 @@ impl Locations {
         Some(Location { file, line, column })
     }
 
-    /// The place of a key as the beginning of a message: `compose.yaml:6:5: `. It is empty if there is none.
+    /// Formats a key's location as a message prefix such as `compose.yaml:6:5: `. Returns an empty string if
+    /// it is unknown.
     pub fn prefix(&self, key: &str) -> String {
         self.find(key).map(|place| format!("{place}: ")).unwrap_or_default()
     }
 
-    /// The key of a service that a sentence speaks of: the longest one whose name is a word there, or else the one with the
-    /// longest value that stands there. Otherwise the service.
+    /// Guesses which key of `service` an error message refers to.
+    ///
+    /// Prefers the longest key named in the message, then the key with the longest value quoted in it, and
+    /// falls back to the service itself.
     pub fn key_for_message(&self, service: &str, sentence: &str) -> String {
-        // `port` is said of `ports`, and `stop-grace-period` of `stop_grace_period`.
+        // Normalize so that `port` matches `ports` and `stop-grace-period` matches `stop_grace_period`.
         let plain = |text: &str| text.to_lowercase().replace(['_', '-'], "").trim_end_matches('s').to_owned();
         let words: Vec<String> = sentence.split(|c| !is_of_word(c)).map(plain).collect();
         let is_meant = |key: &&str| {
@@ -75,7 +79,7 @@ impl Locations {
         let keys = keys.into_iter().flatten().map(|(key, node)| (&**key, node));
         let named = keys.clone().map(|(key, _)| key).filter(is_meant).max_by_key(|key| key.len());
         let quoted = || {
-            // Any word may stand in these.
+            // These keys hold free-form text, which would cause false matches.
             let keys =
                 keys.filter(|(key, _)| !["environment", "labels", "depends_on", "command"].contains(key));
             keys.filter_map(|(key, node)| Some((longest_in(node, sentence)?, key))).max().map(|(_, key)| key)
@@ -91,11 +95,11 @@ fn is_of_word(letter: char) -> bool {
     letter.is_alphanumeric() || letter == '-' || letter == '_'
 }
 
-/// The length of the longest text below a node that stands in a sentence, and not as a part of a word.
+/// Returns the length of the longest string under `node` that appears in `sentence` as a whole word.
 fn longest_in(node: &Node, sentence: &str) -> Option<usize> {
     match &node.value {
         Value::Text(text) if text.len() > 2 => {
-            // A sentence names what is mounted, not how.
+            // Messages quote mounts without their access mode.
             let text = text.trim_end_matches(":ro").trim_end_matches(":rw");
             let is_whole = |(at, _): (usize, &str)| {
                 !sentence[..at].ends_with(is_of_word) && !sentence[at + text.len()..].starts_with(is_of_word)
@@ -108,7 +112,7 @@ fn longest_in(node: &Node, sentence: &str) -> Option<usize> {
     }
 }
 
-/// The node to which the first step of a path leads, and the rest of the path. Keys may have dots in them.
+/// Resolves the first segment of `path` and returns the child and the remaining path. Keys can contain dots.
 fn step<'a, 'k>(node: &'a Node, path: &'k str) -> Option<(&'a Node, &'k str)> {
     match &node.value {
         Value::Map(map) => {
@@ -127,7 +131,8 @@ fn step<'a, 'k>(node: &'a Node, path: &'k str) -> Option<(&'a Node, &'k str)> {
     }
 }
 
-/// A map or a list begins at its key, which may be lines above its first item.
+/// Returns the position to report for a node. Maps and lists use their key, which can be several lines above
+/// the first item.
 fn mark(node: &Node) -> Option<Mark> {
     let marks = match node.value {
         Value::Map(_) | Value::List(_) => [node.key, node.at],

@@ -1,12 +1,12 @@
-//! The merge of a later tree into an earlier one. Maps are merged and lists are joined, unless a key has a
-//! rule of its own.
+//! Merges an override tree into a base tree. Maps are merged and lists are concatenated, unless a key has a
+//! special rule.
 
 use crate::error::{Cause, Fault, Within};
 use crate::tree::{Map, Node, Value};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// Merges a file into the files before it.
+/// Merges an override file into the result of the preceding files.
 pub fn files(base: Node, over: Node) -> Result<Node, Fault> {
     maps(base, over, &|section, base, over| match section {
         "services" => maps(base, over, &|_, base, over| service(base, over)),
@@ -49,7 +49,7 @@ pub fn service(base: Node, over: Node) -> Result<Node, Fault> {
 
 type Rule<'a> = &'a dyn Fn(&str, Node, Node) -> Result<Node, Fault>;
 
-/// Merges two maps by a rule for each key that both have. Other values follow the general rule.
+/// Merges two maps, applying `rule` to the keys that are in both. Non-map values use [`plain`].
 fn maps(base: Node, over: Node, rule: Rule) -> Result<Node, Fault> {
     let (Value::Map(_), Value::Map(_)) = (&base.value, &over.value) else { return plain(base, over) };
     let Node { value: Value::Map(mut map), at, key } = base else { return Ok(base) };
@@ -64,7 +64,7 @@ fn maps(base: Node, over: Node, rule: Rule) -> Result<Node, Fault> {
     Ok(Node { value: Value::Map(map), at, key })
 }
 
-/// The general rule: maps are merged, lists are joined, and a scalar replaces what was there.
+/// Applies the default rule: merge maps, concatenate lists and replace scalars.
 fn plain(base: Node, over: Node) -> Result<Node, Fault> {
     match (&base.value, &over.value) {
         (_, Value::Null) => Ok(base),
@@ -83,12 +83,12 @@ fn append(mut base: Node, over: Node) -> Node {
     base
 }
 
-/// Joins two values after both became lists of `KEY=value`.
+/// Converts both values to `KEY=value` lists and concatenates them.
 fn join(base: Node, over: Node) -> Node {
     append(sequence(base), sequence(over))
 }
 
-/// As [`join`], without items that the first list has.
+/// Concatenates like [`join`], but skips items that are already in `base`.
 fn join_new(base: Node, over: Node) -> Node {
     let (base, mut over) = (sequence(base), sequence(over));
     let known: HashSet<String> =
@@ -99,7 +99,7 @@ fn join_new(base: Node, over: Node) -> Node {
     append(base, over)
 }
 
-/// A map becomes a list of `KEY=value`, a scalar a list of one.
+/// Converts a map to a `KEY=value` list, and a scalar to a single-item list.
 pub fn sequence(node: Node) -> Node {
     let Node { value, at, key } = node;
     let list = match value {
@@ -122,7 +122,7 @@ fn pairs(name: &Arc<str>, node: Node) -> Vec<Node> {
     }
 }
 
-/// A list of names becomes a map with this value for each.
+/// Converts a list of names to a map from each name to `value`.
 pub fn names(node: Node, value: &Value) -> Node {
     let Node { value: Value::List(list), at, key } = node else { return node };
     let entries = list.into_iter().filter_map(|item| match &item.value {
@@ -132,7 +132,7 @@ pub fn names(node: Node, value: &Value) -> Node {
     Node { value: Value::Map(entries.collect()), at, key }
 }
 
-/// What a service in the short form of `depends_on` waits for.
+/// Returns the settings implied by the short syntax of `depends_on`.
 pub fn dependency() -> Value {
     let entry = |key: &str, value: Value| (key.into(), Node { value, ..Node::default() });
     Value::Map(Map::from([
@@ -141,7 +141,7 @@ pub fn dependency() -> Value {
     ]))
 }
 
-/// The short form of `build` is the context.
+/// Expands `build: PATH` to `build: {context: PATH}`.
 pub fn with_context(node: Node) -> Node {
     let Value::Text(context) = node.value else { return node };
     let context = Node { value: Value::Text(context), ..node };
@@ -156,7 +156,7 @@ fn build(key: &str, base: Node, over: Node) -> Result<Node, Fault> {
     }
 }
 
-/// Options belong to a driver, so another driver replaces them.
+/// Merges `logging`. Options are driver-specific, so changing the driver discards the base options.
 fn logging(base: Node, over: Node) -> Result<Node, Fault> {
     match (base.get("driver"), over.get("driver")) {
         (Some(one), Some(other)) if one != other => Ok(over),
@@ -175,7 +175,7 @@ fn network(key: &str, base: Node, over: Node) -> Result<Node, Fault> {
     }
 }
 
-/// The later pools replace the earlier ones. A pool completes an earlier one of the same subnet.
+/// Replaces the base IPAM pools with the overrides, merging pools that have the same subnet.
 fn pools(base: &Node, mut over: Node) -> Result<Node, Fault> {
     let subnet = |pool: &Node| pool.get("subnet").map(|subnet| subnet.value.to_string());
     let earlier: HashMap<_, _> = base.list().into_iter().flatten().map(|pool| (subnet(pool), pool)).collect();

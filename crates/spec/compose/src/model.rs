@@ -1,4 +1,4 @@
-//! The typed model of a project. Sizes are bytes, times are durations, and closed words are enums.
+//! Typed model of a Compose project, with sizes in bytes, times as durations and keywords as enums.
 
 pub(crate) mod build;
 pub(crate) mod deploy;

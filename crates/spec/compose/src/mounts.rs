@@ -1,4 +1,4 @@
-//! The short form of a mount: `data:/var/lib:ro`, `./here:/there`, `/anonymous`.
+//! Parser for the short mount syntax: `data:/var/lib:ro`, `./here:/there`, `/anonymous`.
 
 use crate::error::{Cause, InvalidMount};
 use crate::position::Mark;
@@ -6,7 +6,7 @@ use crate::tree::{Map, Node, Value};
 
 const PROPAGATIONS: [&str; 6] = ["rprivate", "private", "rshared", "shared", "rslave", "slave"];
 
-/// The parts of the short form.
+/// Components of a `SOURCE:TARGET:OPTIONS` string.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ShortMount<'t> {
     pub source: &'t str,
@@ -14,7 +14,7 @@ pub struct ShortMount<'t> {
     pub options: &'t str,
 }
 
-/// Splits the short form at its colons. Those of variables and of Windows drives do not count.
+/// Splits a mount at colons, except those inside `${…}` or after a Windows drive letter.
 pub fn split(text: &str) -> Result<ShortMount<'_>, Cause> {
     let wrong = |reason| Cause::Mount { mount: text.to_owned(), reason };
     if text.is_empty() {
@@ -50,18 +50,18 @@ fn parts(text: &str) -> Vec<&str> {
     parts
 }
 
-/// Whether a path begins with a drive, such as `c:`.
+/// Returns whether a path starts with a drive letter, such as `c:`.
 fn is_drive(path: &str) -> bool {
     let mut chars = path.chars();
     chars.next().is_some_and(char::is_alphabetic) && chars.next() == Some(':')
 }
 
-/// Whether a source is a path, and not the name of a volume.
+/// Returns whether a source is a host path rather than a volume name.
 fn is_path(source: &str) -> bool {
     source.starts_with(['.', '/', '~']) || source.starts_with(r"\\") || is_drive(source)
 }
 
-/// Turns the short form into the long one.
+/// Expands a mount from short to long syntax.
 pub fn long(text: &str, at: Mark) -> Result<Node, Cause> {
     let short = split(text)?;
     let node = |value: Value| Node::new(value, at);
@@ -76,7 +76,7 @@ pub fn long(text: &str, at: Mark) -> Result<Node, Cause> {
             _ if PROPAGATIONS.contains(&option) => {
                 bind.insert("propagation".into(), node(Value::text(option)));
             }
-            // Docker ignores other words here.
+            // Docker ignores unknown options.
             _ => {}
         }
     }
@@ -93,7 +93,7 @@ pub fn long(text: &str, at: Mark) -> Result<Node, Cause> {
     if is_bind || !bind.is_empty() {
         mount.insert("bind".into(), node(Value::Map(bind)));
     }
-    // Docker takes another way for the shortest texts.
+    // Docker omits the `volume` map for specs of one or two characters.
     if !is_bind && text.len() > 2 || !volume.is_empty() {
         mount.insert("volume".into(), node(Value::Map(volume)));
     }

@@ -1,5 +1,5 @@
-//! Normalisation adds what a project implies: the default network, names of resources, and dependencies that
-//! follow from other keys.
+//! Normalization adds implicit settings: the default network, resource names and dependencies implied by
+//! other keys.
 
 use crate::budget::Budget;
 use crate::dotenv::Variables;
@@ -7,7 +7,7 @@ use crate::error::{Fault, Limit};
 use crate::position::Mark;
 use crate::tree::{Map, Node, Value};
 
-/// Adds everything that follows from the project as a whole.
+/// Adds all implicit settings to the merged tree.
 pub fn normalize(
     model: &mut Node,
     project: &str,
@@ -43,7 +43,7 @@ pub fn normalize(
     Ok(())
 }
 
-/// Connects services without networks to the default one. Tells whether anybody uses that.
+/// Attaches services without networks to `default`. Returns whether any service uses that network.
 fn connect(model: &mut Node) -> bool {
     let mut used = false;
     for (_, service) in model.get_mut("services").into_iter().flat_map(Node::children_mut) {
@@ -86,7 +86,7 @@ fn service(service: &mut Node, variables: &Variables, budget: &Budget) -> Result
     Ok(())
 }
 
-/// What happens to a variable that is named without a value and has none.
+/// Handling of a variable that is listed without a value and is not set in the environment.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Unset {
     Keep,
@@ -123,7 +123,7 @@ fn fill(node: &mut Node, variables: &Variables, unset: Unset, budget: &Budget) -
     paid
 }
 
-/// Adds dependencies on services whose containers this one shares or names.
+/// Adds the dependencies implied by `links`, `volumes_from` and shared namespaces.
 fn depend(service: &mut Node) {
     let mut found: Vec<(String, bool, Mark)> = Vec::new();
     for link in service.get("links").and_then(Node::list).into_iter().flatten() {

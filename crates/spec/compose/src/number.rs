@@ -1,18 +1,18 @@
-//! Numbers in the text that Go gives them, because they end up in environments and labels.
+//! Go-compatible float formatting, which matters because numbers end up in environment variables and labels.
 
 use std::ops::Range;
 
-/// Prints a number as Go's `%v`: the shortest digits, with an exponent below 1e-4 and from 1e6 on.
+/// Formats a float like Go's `%v`, using the shortest representation and an exponent outside `1e-4..1e6`.
 pub fn float(value: f64) -> String {
     general(value, &format!("{value:e}"), -4..6)
 }
 
-/// Prints a number, given as `d.ddde3`, in the form of Go's JSON, which avoids exponents up to 1e21.
+/// Reformats scientific notation like Go's JSON encoder, which avoids exponents up to 1e21.
 pub fn json(scientific: &str) -> String {
     general(0.0, scientific, -6..21).replace("e-0", "e-")
 }
 
-/// As [`float`], for a number of single precision.
+/// Formats an `f32` like [`float`].
 pub fn single(value: f32) -> String {
     general(f64::from(value), &format!("{value:e}"), -4..6)
 }
@@ -33,7 +33,7 @@ fn general(value: f64, scientific: &str, written_out: Range<i32>) -> String {
     format!("{digits}e{sign}{:02}", exponent.abs())
 }
 
-/// Moves the point of `d.ddd` by the exponent.
+/// Converts a mantissa and exponent to plain decimal notation.
 fn plain(digits: &str, exponent: i32) -> String {
     let (sign, digits) = digits.strip_prefix('-').map_or(("", digits), |rest| ("-", rest));
     let digits = digits.replace('.', "");

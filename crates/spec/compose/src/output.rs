@@ -1,18 +1,18 @@
-//! The output is a model as a document, on its way to YAML or JSON.
+//! Intermediate representation for YAML and JSON output.
 
 pub mod json;
 pub mod yaml;
 
-/// The two formats differ in more than syntax: Docker leaves out other keys in each.
+/// Output format. It also determines which keys are omitted, to match Docker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
-    /// For people, and for `docker compose -f -`.
+    /// YAML, suitable as input to `docker compose -f -`.
     Yaml,
-    /// For programs.
+    /// JSON, as printed with `--format json`.
     Json,
 }
 
-/// A document, whose maps keep their order.
+/// A document value whose maps preserve insertion order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Output {
     Null,

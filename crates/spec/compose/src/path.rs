@@ -1,7 +1,7 @@
-//! Paths as text. Compose files speak of paths on the client's machine and in containers, which may not exist
-//! here.
+//! Lexical path operations. Paths in Compose files refer to the client or to containers and may not exist
+//! locally.
 
-/// Removes `.`, `..` and repeated slashes, without looking at files.
+/// Resolves `.`, `..` and repeated slashes without accessing the file system.
 pub fn clean(path: &str) -> String {
     if path.is_empty() {
         return String::new();
@@ -23,12 +23,12 @@ pub fn clean(path: &str) -> String {
     }
 }
 
-/// The path as seen from a folder.
+/// Resolves `path` against `dir`.
 pub fn join(dir: &str, path: &str) -> String {
     if path.starts_with('/') { clean(path) } else { clean(&format!("{dir}/{path}")) }
 }
 
-/// The folder that holds a file.
+/// Returns the parent directory.
 pub fn parent(path: &str) -> String {
     match path.rsplit_once('/') {
         Some(("", _)) => "/".to_owned(),
@@ -37,12 +37,12 @@ pub fn parent(path: &str) -> String {
     }
 }
 
-/// The last part of a path.
+/// Returns the last path component.
 pub fn name(path: &str) -> &str {
     path.trim_end_matches('/').rsplit('/').next().unwrap_or_default()
 }
 
-/// The way from one folder to a path below or beside it. Both are absolute.
+/// Returns `path` relative to `dir`. Both must be absolute.
 pub fn relative(dir: &str, path: &str) -> String {
     let (dir, path) = (clean(dir), clean(path));
     let parts =
@@ -54,7 +54,7 @@ pub fn relative(dir: &str, path: &str) -> String {
     if way.is_empty() { ".".to_owned() } else { way.join("/") }
 }
 
-/// Whether this is a path from the root of a Windows drive or server.
+/// Returns whether `path` is an absolute Windows drive or UNC path.
 pub fn is_windows(path: &str) -> bool {
     let mut chars = path.chars();
     let drive = chars.next().is_some_and(|c| c.is_ascii_alphabetic()) && chars.next() == Some(':');

@@ -1,5 +1,5 @@
-//! A project that can go to another machine: one Compose file, whose variables are still in it, and the files with variables
-//! and labels that belong to it.
+//! Exports a project for use on other hosts, as one uninterpolated Compose file plus its environment and
+//! label files.
 
 use crate::error::{Cause, Error, Fault, Within};
 use crate::load::Interpolation;
@@ -12,16 +12,21 @@ use crate::tree::{Map, Node, Value};
 use gantry_model::digest::Digest;
 use std::collections::BTreeMap;
 
-/// The files of such a project.
+/// A self-contained copy of a project.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Portable {
-    /// The Compose file.
+    /// Contents of the merged Compose file.
     pub text: String,
-    /// The other files, by the names under which the Compose file looks for them beside it.
+    /// Contents of the environment and label files, keyed by path relative to the Compose file.
     pub files: BTreeMap<String, String>,
 }
 
-/// Makes a project portable. `images` are names that replace those of services. Whatever only this machine has is an error.
+/// Bundles a project for publishing. `images` overrides image references by service name.
+///
+/// # Errors
+///
+/// Returns [`Cause::Stays`] if a secret comes from a file, a service has `build` but no `image`, or the path
+/// of a bundled file contains variables. Also fails if a file is unreadable or invalid.
 pub fn portable(
     request: &Request,
     images: &BTreeMap<String, String>,
@@ -42,7 +47,8 @@ pub fn portable(
         }
         for (name, secret) in entries(&mut tree, "secrets") {
             if let Some(file) = secret.get("file") {
-                let reason = "a secret is not published. Use `environment` or `external` in place of a file";
+                let reason =
+                    "file-based secrets cannot be published; use `environment` or `external` instead";
                 return Err(file.fault(Cause::Stays(reason))).within("file").within(name).within("secrets");
             }
         }
@@ -56,7 +62,7 @@ fn entries<'a>(tree: &'a mut Node, section: &str) -> impl Iterator<Item = (&'a s
     map.into_iter().flat_map(Map::iter_mut).map(|(name, node)| (name.as_ref(), node))
 }
 
-/// The files that come along.
+/// Collects the files to bundle with the Compose file.
 struct BundledFiles<'a> {
     dir: String,
     host: &'a dyn Host,
@@ -68,7 +74,7 @@ impl BundledFiles<'_> {
         if let Some(build) = service.get("build")
             && service.get("image").is_none()
         {
-            let reason = "whoever runs it can't build it. Add an `image`, under which it is pushed";
+            let reason = "a published service cannot be built from source; add an `image` to push it to";
             return Err(build.fault(Cause::Stays(reason))).within("build");
         }
         for (_, file) in service.get_mut("env_file").into_iter().flat_map(Node::children_mut) {
@@ -82,7 +88,7 @@ impl BundledFiles<'_> {
             self.pack(file, false).within("label_file")?;
         }
         let Some(map) = service.map_mut() else { return Ok(()) };
-        // They are about sources.
+        // These sections refer to local source code.
         map.remove("build");
         map.remove("develop");
         if let (Some(node), Some(image)) = (map.get_mut("image"), image) {
@@ -91,7 +97,7 @@ impl BundledFiles<'_> {
         Ok(())
     }
 
-    /// A file becomes the content of its config.
+    /// Inlines a config's `file` as `content`.
     fn config(&self, config: &mut Node) -> Result<(), Fault> {
         let Some(file) = config.get("file") else { return Ok(()) };
         let text = self.read(file).within("file")?;
@@ -103,7 +109,7 @@ impl BundledFiles<'_> {
         Ok(())
     }
 
-    /// Takes a file along, and gives it a name that no other one has.
+    /// Adds a file to the bundle under a content-derived name and updates `path`.
     fn pack(&mut self, path: &mut Node, is_optional: bool) -> Result<(), Fault> {
         let text = match self.read(path) {
             Err(fault) if is_optional && matches!(*fault.cause, Cause::Read { .. }) => return Ok(()),
@@ -118,7 +124,7 @@ impl BundledFiles<'_> {
     fn read(&self, path: &Node) -> Result<String, Fault> {
         let name = path.text().unwrap_or_default();
         if name.contains('$') {
-            return Err(path.fault(Cause::Stays("the path of a file that is published can't have variables")));
+            return Err(path.fault(Cause::Stays("the path of a published file cannot contain variables")));
         }
         let read = read_text(&path::join(&self.dir, name), self.host);
         read.map_err(|fault| Fault { at: Some(path.at), ..fault })

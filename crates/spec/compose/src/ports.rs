@@ -1,13 +1,13 @@
-//! The short form of a published port: `8080:80`, `127.0.0.1:53:53/udp`, `3000-3005`.
+//! Parser for the short port syntax: `8080:80`, `127.0.0.1:53:53/udp`, `3000-3005`.
 
 use crate::error::{Cause, InvalidPort};
 use crate::position::Mark;
 use crate::tree::{Map, Node, Value};
 
-/// So many ports exist.
+/// Exclusive upper bound of port numbers.
 const PORT_COUNT: u32 = 65_536;
 
-/// Turns the short form into the long one; a range into one port each.
+/// Expands a port from short to long syntax, with one entry per container port.
 pub fn long(text: &str, at: Mark) -> Result<Vec<Node>, Cause> {
     read(text, at).map_err(|reason| Cause::Port { port: text.to_owned(), reason })
 }
@@ -34,7 +34,7 @@ fn read(text: &str, at: Mark) -> Result<Vec<Node>, InvalidPort> {
     }
     let ports = (target.0..=target.1).map(|port| {
         let published = bind.map(|(first, last)| match target.0 == target.1 && first != last {
-            // One container port may get any of several host ports.
+            // A single container port can be published on any port of a host range.
             true => format!("{first}-{last}"),
             false => (first + port - target.0).to_string(),
         });

@@ -1,9 +1,8 @@
-//! Positions of values: line and column in a file, and the steps of a path through a tree.
+//! Source positions and key path segments.
 
 use std::sync::Arc;
 
-/// A place in a file: the file's number in the order in which files were read, and a line and a column from
-/// 1.
+/// A source position. All fields are 1-based, and files are numbered in the order they were read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark {
     pub file: u32,
@@ -11,7 +10,7 @@ pub struct Mark {
     pub column: u32,
 }
 
-/// One step of a path through a tree.
+/// A key path segment: a map key or a list index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     Key(Arc<str>),

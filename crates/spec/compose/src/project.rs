@@ -1,4 +1,4 @@
-//! From a request to a project.
+//! Top-level loading pipeline that turns a request into a project.
 
 use crate::dotenv::Variables;
 use crate::error::{Cause, Error, Fault, Location};
@@ -12,16 +12,21 @@ use crate::resolve::{self, Base};
 use crate::tree::Node;
 use crate::{consistency, files, normalize, path, select};
 
-/// A project, and what deserves a warning.
+/// A loaded project with its warnings.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LoadedProject {
-    /// The project.
+    /// The validated project model.
     pub project: Project,
-    /// Variables that are used, but have no value. They count as empty.
+    /// Variables that were referenced but not set, and that defaulted to an empty string.
     pub unset: Vec<String>,
 }
 
-/// Loads a project: its files are found, read, merged, worked out and checked.
+/// Finds, merges, normalizes and validates a project's Compose files.
+///
+/// # Errors
+///
+/// Fails if a file is missing or malformed, a required variable is unset, the project is inconsistent, or a
+/// size limit is exceeded. See [`Cause`] for details.
 pub fn load(request: &Request, host: &dyn Host) -> Result<LoadedProject, Error> {
     let loader = loader(host, Interpolation::Replace);
     let project = project(request, &loader).map_err(|fault| locate(fault, &loader))?;
@@ -40,7 +45,7 @@ pub fn loader(host: &dyn Host, interpolation: Interpolation) -> Loader<'_> {
     }
 }
 
-/// Gives an error the name of its file.
+/// Converts an internal error to a public one by resolving its file name.
 pub fn locate(fault: Fault, loader: &Loader) -> Error {
     let sources = loader.sources.borrow();
     let place = |at: Mark| {
@@ -71,7 +76,7 @@ pub fn merge(request: &Request, loader: &Loader) -> Result<MergedTree, Fault> {
     if tree.map().is_none_or(|map| map.is_empty()) {
         return Err(Fault::new(Mark { file: 1, line: 1, column: 1 }, Cause::Empty));
     }
-    // Who wants to see the variables does not want their values.
+    // Keep environment values out of uninterpolated output.
     let none = Variables::new();
     let variables = if loader.interpolation == Interpolation::Keep { &none } else { &env.variables };
     if !request.skip.paths {
@@ -102,7 +107,7 @@ fn name(request: &Request, given: Option<String>, environment: &ProjectEnv) -> R
     }
 }
 
-/// Leaves only the characters that a project's name may have.
+/// Lowercases a project name and removes invalid characters.
 fn normal(name: &str) -> String {
     let is_part = |c: &char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '_' | '-');
     let name: String = name.to_lowercase().chars().filter(is_part).collect();

@@ -1,4 +1,4 @@
-//! The surroundings of a project: which files it has, its folder, and the variables with which they are read.
+//! Discovers a project's Compose files, directory and environment.
 
 use crate::budget::Budget;
 use crate::dotenv::{self, Variables};
@@ -15,13 +15,13 @@ const OVERRIDE_FILES: [&str; 4] = [
     "docker-compose.override.yaml",
 ];
 
-/// What is known before the first Compose file is read.
+/// Inputs that are determined before any Compose file is parsed.
 pub struct ProjectEnv {
-    /// Absolute paths, or `-`.
+    /// Absolute Compose file paths, or `-` for stdin.
     pub files: Vec<String>,
-    /// The folder from which paths in the files count.
+    /// Base directory for relative paths.
     pub dir: String,
-    /// The folder that gives the project its `.env`, and its name if nothing else does.
+    /// Directory that provides `.env` and the default project name.
     pub home: String,
     pub variables: Variables,
     pub profiles: Vec<String>,
@@ -44,7 +44,7 @@ pub fn find(request: &Request, host: &dyn Host, budget: &Budget, unset: &Unset) 
     if files.is_empty() {
         files = search(&dir(request, &files), host)?;
     }
-    // The files may be in another folder, with another `.env`.
+    // The discovered files may be in a different directory that has its own `.env`.
     let (directory, home) = (dir(request, &files), home(request, &files));
     add_env_files(&mut variables, &home, request, host, budget, unset)?;
     let mut profiles = request.profiles.clone();
@@ -62,7 +62,7 @@ fn dir(request: &Request, files: &[String]) -> String {
     given.or_else(first).unwrap_or_else(|| path::clean(&request.dir))
 }
 
-/// That of the user if the first file comes from elsewhere.
+/// Returns the project directory, or the working directory if the first file is remote.
 fn home(request: &Request, files: &[String]) -> String {
     match request.files.first() {
         Some(first) if request.project_dir.is_none() && is_remote(first) => path::clean(&request.dir),
@@ -74,7 +74,7 @@ fn exists(host: &dyn Host, path: &str) -> bool {
     !matches!(host.read(path), Err(ReadError::Missing))
 }
 
-/// Looks for a Compose file here and in the folders above.
+/// Searches `dir` and its ancestors for a Compose file and its override file.
 fn search(dir: &str, host: &dyn Host) -> Result<Vec<String>, Fault> {
     let mut here = dir.to_owned();
     loop {
@@ -92,7 +92,7 @@ fn search(dir: &str, host: &dyn Host) -> Result<Vec<String>, Fault> {
     }
 }
 
-/// Adds variables of `--env-file` or `.env`. What is set already wins.
+/// Loads `--env-file` or `.env` without overriding existing variables.
 fn add_env_files(
     variables: &mut Variables,
     dir: &str,
@@ -103,7 +103,7 @@ fn add_env_files(
 ) -> Result<(), Fault> {
     let mut files: Vec<String> = request.env_files.clone();
     if files.is_empty() {
-        // Only the process's own variable counts, because `.env` would be read too late.
+        // Only the process environment can set this, since it selects the environment files.
         let listed = host.variables().remove("COMPOSE_ENV_FILES").unwrap_or_default();
         files = listed.split(',').filter(|path| !path.is_empty()).map(str::to_owned).collect();
     }
@@ -127,7 +127,7 @@ pub fn merge(variables: &mut Variables, more: Variables) {
     }
 }
 
-/// Reads files with variables, which may use those that are set already.
+/// Reads environment files, whose values can refer to variables in `outer`.
 pub fn read_env_files(
     files: &[String],
     outer: &Variables,
@@ -157,7 +157,7 @@ fn is_remote(file: &str) -> bool {
     REMOTE_PREFIXES.iter().any(|prefix| file.starts_with(prefix))
 }
 
-/// The path of a Compose file, as seen from a folder, or that of its copy.
+/// Resolves a Compose file against `dir`, or returns the local copy of a remote file.
 pub fn local(host: &dyn Host, dir: &str, file: &str) -> Result<String, Cause> {
     if is_remote(file) {
         return host.copy(file).ok_or_else(|| Cause::Remote(file.to_owned()));
@@ -165,7 +165,7 @@ pub fn local(host: &dyn Host, dir: &str, file: &str) -> Result<String, Cause> {
     Ok(if file == "-" { file.to_owned() } else { path::join(dir, file) })
 }
 
-/// Reads a file that must be text.
+/// Reads a UTF-8 file.
 pub fn read_text(file: &str, host: &dyn Host) -> Result<String, Fault> {
     let bytes =
         host.read(file).map_err(|reason| Fault::nowhere(Cause::Read { file: file.to_owned(), reason }))?;

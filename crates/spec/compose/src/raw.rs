@@ -1,4 +1,4 @@
-//! The raw model has its variables still in it, so most values cannot have their types yet.
+//! Uninterpolated projects, which remain untyped because values can still contain variables.
 
 use crate::budget::Budget;
 use crate::error::Error;
@@ -10,11 +10,16 @@ use crate::template::{Operator, Segment, piece};
 use crate::tree::{Node, Value};
 use std::collections::BTreeMap;
 
-/// A merged tree with variables.
+/// A merged project before variable interpolation.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Raw(Node);
 
-/// Loads a project and leaves its variables as they are (`--no-interpolate`).
+/// Loads a project without interpolating variables (`--no-interpolate`).
+///
+/// # Errors
+///
+/// Fails if a file is missing, is not valid YAML, violates the schema, cannot be merged or exceeds a size
+/// limit.
 pub fn raw(request: &Request, host: &dyn Host) -> Result<Raw, Error> {
     let loader = loader(host, Interpolation::Keep);
     let merged = merge(request, &loader).map_err(|fault| locate(fault, &loader))?;
@@ -27,29 +32,29 @@ pub fn raw(request: &Request, host: &dyn Host) -> Result<Raw, Error> {
     Ok(Raw(tree))
 }
 
-/// A variable that files use.
+/// A variable reference in the Compose files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Variable {
-    /// Whether the files have no value without it.
+    /// Whether the variable must be set (`${VAR?}`).
     pub required: bool,
-    /// What stands for it if it is missing.
+    /// Value used if the variable is unset (`${VAR-default}`).
     pub default: String,
-    /// What stands for it if it exists.
+    /// Value used if the variable is set (`${VAR+alternate}`).
     pub alternate: String,
 }
 
 impl Raw {
-    /// The tree as `docker compose config --no-interpolate` prints it.
+    /// Formats the project like `docker compose config --no-interpolate`.
     pub fn to_yaml(&self) -> String {
         yaml::print(&Output::from(&self.0))
     }
 
-    /// The same as JSON.
+    /// Formats the uninterpolated project as JSON.
     pub fn to_json(&self) -> String {
         json::pretty(&Output::from(&self.0))
     }
 
-    /// All variables that the files use (`--variables`).
+    /// Returns all variables that the files reference (`--variables`).
     pub fn variables(&self) -> BTreeMap<String, Variable> {
         let mut found = BTreeMap::new();
         collect(&self.0, &mut found);
@@ -66,7 +71,7 @@ fn collect(node: &Node, found: &mut BTreeMap<String, Variable>) {
     }
 }
 
-/// Variables may stand in the defaults of others so many times.
+/// Maximum nesting depth of variable expressions.
 const MAX_DEPTH: usize = 50;
 
 fn scan(text: &str, found: &mut BTreeMap<String, Variable>, depth: usize) {

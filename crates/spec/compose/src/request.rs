@@ -1,65 +1,70 @@
-//! A request says which files make a project, and how far they are worked out.
+//! Loader inputs: options and access to the host.
 
 use crate::dotenv::Variables;
 use crate::error::ReadError;
 
-/// What the crate cannot know by itself: files and variables of the user's machine.
+/// Provides the loader with files and environment variables.
 pub trait Host {
-    /// Reads a whole file. The path is absolute, or `-` for the standard input.
+    /// Reads a whole file. `path` is absolute, or `-` for stdin.
+    ///
+    /// # Errors
+    ///
+    /// Implementations must return [`ReadError::Missing`] for a nonexistent path and [`ReadError::Dir`] for a
+    /// directory, because the loader relies on these to probe for optional files.
     fn read(&self, path: &str) -> Result<Vec<u8>, ReadError>;
 
-    /// The path of a copy of a file that is in a registry or a repository. Without one, the file can't be read.
+    /// Returns the path of a local copy of a Git or OCI resource, or `None` if it is unavailable.
     fn copy(&self, _address: &str) -> Option<String> {
         None
     }
 
-    /// The variables of the process.
+    /// Returns the process environment.
     fn variables(&self) -> Variables;
 }
 
-/// The arguments of `docker compose config` that decide about the model.
+/// Options for loading a project, corresponding to the flags of `docker compose config`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Request {
-    /// The folder in which the user is; absolute.
+    /// Absolute working directory.
     pub dir: String,
-    /// Compose files, later ones over earlier ones (`--file`). If empty, they are searched.
+    /// Compose files in merge order (`--file`). If empty, they are discovered automatically.
     pub files: Vec<String>,
-    /// The folder from which paths in the files count (`--project-directory`), if not that of the first file.
+    /// Base directory for relative paths (`--project-directory`). Defaults to the first file's directory.
     pub project_dir: Option<String>,
     /// The project's name (`--project-name`).
     pub name: Option<String>,
-    /// Files with variables (`--env-file`), if not `.env`.
+    /// Environment files (`--env-file`). Defaults to `.env`.
     pub env_files: Vec<String>,
     /// Active profiles (`--profile`).
     pub profiles: Vec<String>,
-    /// The services that are wanted, with those on which they depend. All if empty.
+    /// Services to select, along with their dependencies. Empty selects all.
     pub services: Vec<String>,
-    /// Resources that no service uses.
+    /// Handling of resources that no service uses.
     pub unused: UnusedResources,
-    /// Steps that are left out.
+    /// Loading steps to skip.
     pub skip: Skip,
 }
 
-/// What happens to networks, volumes, secrets and configs that no active service uses.
+/// Handling of networks, volumes, secrets and configs that no active service uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum UnusedResources {
-    /// They are removed.
+    /// Drop unused resources from the project.
     #[default]
     Remove,
-    /// They stay (`--all-resources`).
+    /// Keep unused resources (`--all-resources`).
     Keep,
 }
 
-/// Steps that are left out.
+/// Loading steps to skip.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Skip {
-    /// Defaults that follow from the whole project (`--no-normalize`).
+    /// Do not add implicit settings (`--no-normalize`).
     pub normalization: bool,
-    /// Relative paths stay relative (`--no-path-resolution`).
+    /// Do not resolve relative paths (`--no-path-resolution`).
     pub paths: bool,
-    /// References between services and resources are not checked (`--no-consistency`).
+    /// Do not check references between services and resources (`--no-consistency`).
     pub consistency: bool,
-    /// `env_file` is not read into `environment`. [`Project::hash`](crate::Project::hash) needs a project
-    /// without it.
+    /// Do not merge `env_file` into `environment`. Set this when computing
+    /// [`Project::hash`](crate::Project::hash).
     pub environment: bool,
 }

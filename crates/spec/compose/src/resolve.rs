@@ -1,5 +1,4 @@
-//! What a tree says relative to its surroundings: paths become relative to a folder, and names of variables
-//! get their values.
+//! Resolves relative paths and fills in values from the environment.
 
 use crate::budget::Budget;
 use crate::dotenv::Variables;
@@ -8,10 +7,10 @@ use crate::path;
 use crate::tree::{Node, Value};
 use std::sync::Arc;
 
-/// Where relative paths begin.
+/// Base directories for path resolution.
 pub struct Base<'a> {
     pub dir: &'a str,
-    /// What `~` stands for.
+    /// Home directory, used to expand `~`.
     pub home: Option<&'a str>,
 }
 
@@ -30,7 +29,7 @@ impl Base<'_> {
         node.value = Value::text(if is_relative { path::join(self.dir, &expanded) } else { expanded });
     }
 
-    /// As `local`, for paths that may be those of Windows.
+    /// Resolves a path like `local`, but also recognizes absolute Windows paths.
     fn any(&self, node: Option<&mut Node>) {
         let Some((node, text)) = with_text(node) else { return };
         let expanded = self.home(&text);
@@ -38,7 +37,7 @@ impl Base<'_> {
         node.value = Value::text(if is_absolute { expanded } else { path::join(self.dir, &expanded) });
     }
 
-    /// A build context is a path unless it names a service, an image, a repository or an address.
+    /// Resolves a build context unless it is a service, image, Git repository or URL.
     fn context(&self, node: Option<&mut Node>) {
         let Some((node, text)) = with_text(node) else { return };
         let remote = ["service:", "https://", "http://", "git://", "ssh://", "github.com/", "git@"];
@@ -48,7 +47,7 @@ impl Base<'_> {
     }
 }
 
-/// The node and its text, if there is a node that has one.
+/// Returns the node and its value if it is a string.
 fn with_text(node: Option<&mut Node>) -> Option<(&mut Node, Arc<str>)> {
     let node = node?;
     let Value::Text(text) = &node.value else { return None };
@@ -56,7 +55,7 @@ fn with_text(node: Option<&mut Node>) -> Option<(&mut Node, Arc<str>)> {
     Some((node, text))
 }
 
-/// Makes all paths of a tree relative to a folder.
+/// Resolves all host paths in a tree against `base`.
 pub fn paths(model: &mut Node, base: &Base) -> Result<(), Fault> {
     for (name, service) in model.get_mut("services").into_iter().flat_map(Node::children_mut) {
         self::service(service, base).within(name).within("services")?;
@@ -111,10 +110,10 @@ fn service(service: &mut Node, base: &Base) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The key under which a secret's value travels to the model. No file can set it, because of the `#`.
+/// Internal key that carries a secret's resolved value to the model. The `#` keeps it apart from user keys.
 pub const SECRET: &str = "x-#value";
 
-/// Gives values to variables that are only named: in `environment`, and as sources of secrets and configs.
+/// Looks up the values of bare `environment` entries and of environment-sourced secrets and configs.
 pub fn variables(model: &mut Node, variables: &Variables, budget: &Budget) -> Result<(), Fault> {
     for (_, service) in model.get_mut("services").into_iter().flat_map(Node::children_mut) {
         let list = service.get_mut("environment").and_then(Node::list_mut);

@@ -1,4 +1,4 @@
-//! The schema says which keys a Compose file may have, and which types of values they take.
+//! Compose file schema: the allowed keys and their types.
 
 mod build;
 mod check;
@@ -9,7 +9,8 @@ mod shape;
 
 pub use check::check;
 
-/// The paths of all keys that Compose files can have, such as `services.build.args`. Names that users choose are left out.
+/// Returns the paths of all schema keys, such as `services.build.args`. User-defined names are omitted from
+/// the paths.
 pub fn keys() -> std::collections::BTreeSet<String> {
     let mut found = Default::default();
     resources::FILE.collect("", &mut found);

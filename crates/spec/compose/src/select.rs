@@ -1,18 +1,18 @@
-//! The choice of services, by profiles and by name.
+//! Service selection by profile and by name.
 
 use crate::error::{Cause, Fault};
 use crate::model::{Project, Requirement};
 use crate::suggest::nearest;
 use std::collections::BTreeSet;
 
-/// Leaves only services whose profiles are active. The others are kept as disabled.
+/// Partitions the services into enabled and disabled ones according to `profiles`.
 pub fn activate(project: &mut Project, profiles: &[String]) {
     let all = std::mem::take(&mut project.services).into_iter().chain(std::mem::take(&mut project.disabled));
     let (enabled, disabled) = all.partition(|(_, service)| service.is_in(profiles));
     (project.services, project.disabled) = (enabled, disabled);
 }
 
-/// Leaves only the named services and those on which they depend. To name a service activates its profiles.
+/// Disables all but the named services and their dependencies. Naming a service activates its profiles.
 pub fn only(project: &mut Project, names: &[String], profiles: &[String]) -> Result<(), Fault> {
     if names.is_empty() {
         return Ok(());
@@ -55,11 +55,11 @@ pub fn only(project: &mut Project, names: &[String], profiles: &[String]) -> Res
     Ok(())
 }
 
-/// Whether a name fits a pattern with `*` for any text and `?` for any character.
+/// Returns whether `name` matches a glob pattern with `*` and `?`.
 fn matches(pattern: &str, name: &str) -> bool {
     let (pattern, name): (Vec<char>, Vec<char>) = (pattern.chars().collect(), name.chars().collect());
     let (mut at, mut place) = (0, 0);
-    // Where the last star stands, and how much of the name it covers.
+    // Backtracking point: the pattern and name positions of the last `*`.
     let mut star = None;
     while place < name.len() {
         match pattern.get(at) {

@@ -1,20 +1,20 @@
-//! The words of a command that is written as one text.
+//! Splits a command string into arguments.
 
-/// What the splitter is inside of.
+/// Quoting context of the splitter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SplitState {
     Nothing,
-    /// This quote, which ends it.
+    /// Inside a string delimited by this quote character.
     Quote(char),
-    /// `$(`.
+    /// Inside `$(…)`.
     Brackets,
 }
 
-/// The words so far.
+/// Arguments collected so far.
 #[derive(Default)]
 struct Words {
     done: Vec<String>,
-    /// The last word, if it has begun. A pair of quotes begins one without a character.
+    /// Argument in progress, if any. Empty quotes produce an empty argument.
     last: Option<String>,
 }
 
@@ -24,9 +24,9 @@ impl Words {
     }
 }
 
-/// Splits a text at spaces outside quotes. None if a quote or a bracket is open at the end.
+/// Splits a command at unquoted whitespace. Returns `None` if a quote or parenthesis is unbalanced.
 ///
-/// Docker's splitter stops at the first `;`, `&`, `|`, `<` or `>` outside quotes, and drops the rest. So do we.
+/// Like Docker's splitter, this discards everything from the first unquoted `;`, `&`, `|`, `<` or `>`.
 pub fn split(text: &str) -> Option<Vec<String>> {
     let mut words = Words::default();
     let mut inside = SplitState::Nothing;
@@ -44,7 +44,7 @@ pub fn split(text: &str) -> Option<Vec<String>> {
             (' ' | '\t' | '\r' | '\n', SplitState::Nothing) => words.done.extend(words.last.take()),
             (';' | '&' | '|' | '<', SplitState::Nothing) => break,
             ('>', SplitState::Nothing) => {
-                // `2>` names a stream, not an argument.
+                // In `2>`, the digit is a file descriptor rather than an argument.
                 words.last = words.last.filter(|word| !word.starts_with(|c: char| c.is_ascii_digit()));
                 break;
             }
@@ -55,7 +55,7 @@ pub fn split(text: &str) -> Option<Vec<String>> {
     (inside == SplitState::Nothing).then_some(words.done)
 }
 
-/// Adds a character that ends no word. None if it is a bracket in a wrong place.
+/// Consumes a non-separator character and returns the next state, or `None` for a misplaced parenthesis.
 fn step(c: char, inside: SplitState, words: &mut Words) -> Option<SplitState> {
     let word = words.begin();
     let next = match (c, inside) {

@@ -1,13 +1,13 @@
-//! A suggestion is the known word that a misspelt word is nearest to.
+//! Spelling suggestions for error messages.
 
 use std::fmt;
 
-/// More changes than this make another word.
+/// Exclusive upper bound on the edit distance of a suggestion.
 const MAX_DISTANCE: usize = 3;
-/// So many known words are looked at.
+/// Maximum number of candidates to compare.
 const MAX_CANDIDATES: usize = 1_000;
 
-/// What the user may have meant. Printed behind a message, it is ` (did you mean X?)` or nothing.
+/// An optional spelling suggestion. Displays as ` (did you mean X?)` or as an empty string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hint(pub Option<String>);
 
@@ -17,9 +17,9 @@ impl fmt::Display for Hint {
     }
 }
 
-/// Finds the nearest of the known words, if one is like the word at all.
+/// Returns the candidate closest to `word`, if it is similar enough.
 pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Hint {
-    // In a word of three letters, two changes leave nothing of it.
+    // Lower the threshold for short words, which would otherwise match almost anything.
     let far = MAX_DISTANCE.min(word.chars().count().div_ceil(2));
     let wanted: String = word.chars().take(100).collect();
     let distances = known.into_iter().take(MAX_CANDIDATES).map(|known| (distance(&wanted, known), known));
@@ -27,7 +27,7 @@ pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Hint
     Hint(best.map(|(_, known)| known.to_owned()))
 }
 
-/// How many characters must be added, removed, replaced or exchanged with their neighbours.
+/// Returns the edit distance, counting insertions, deletions, substitutions and adjacent transpositions.
 fn distance(word: &str, other: &str) -> usize {
     let other: String = other.chars().take(100).collect();
     if word.chars().count().abs_diff(other.chars().count()) >= MAX_DISTANCE {

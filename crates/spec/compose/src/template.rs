@@ -1,5 +1,5 @@
-//! A template is a text with variables: `$A`, `${A}`, `${A:-default}`, `${A:?message}`, `${A:+other}`, and
-//! `$$` for `$`.
+//! Variable substitution: `$A`, `${A}`, `${A:-default}`, `${A:?message}`, `${A:+other}`, and `$$` for a
+//! literal `$`.
 
 use crate::budget::Budget;
 use crate::error::{Limit, TemplateError};
@@ -7,39 +7,39 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-/// Variables may stand in the defaults of others so many times.
+/// Maximum nesting depth of variable expressions.
 const MAX_DEPTH: usize = 50;
 
 /// Names of variables that had no value and no default.
 pub type Unset = RefCell<BTreeSet<String>>;
 
-/// Where variables get their values.
+/// Variable lookup and shared state for substitution.
 pub struct Scope<'a> {
     pub lookup: &'a dyn Fn(&str) -> Option<Cow<'a, str>>,
     pub budget: &'a Budget,
     pub unset: &'a Unset,
 }
 
-/// What stands behind a variable's name in braces.
+/// Operator in a `${NAME…}` expression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operator {
-    /// `-`: a value for a missing variable.
+    /// `-`: substitutes a default if the variable is unset.
     Default,
-    /// `?`: a message if the variable is missing.
+    /// `?`: fails with a message if the variable is unset.
     Require,
-    /// `+`: a value for a variable that exists.
+    /// `+`: substitutes an alternative if the variable is set.
     Replace,
 }
 
-/// A variable in braces.
+/// A parsed `${…}` expression.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Braced<'t> {
     pub name: &'t str,
-    /// The operator, whether it has a colon (an empty value counts as missing), and the text behind it.
+    /// The operator, whether it has a colon (which treats empty as unset), and its operand.
     pub rest: Option<(Operator, bool, &'t str)>,
 }
 
-/// A piece of a template.
+/// A template token.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Segment<'t> {
     Text(&'t str),
@@ -49,7 +49,7 @@ pub enum Segment<'t> {
     Invalid,
 }
 
-/// Takes the first piece off a template that is not empty.
+/// Splits a non-empty template into its first segment and the remainder.
 pub fn piece<'t>(text: &'t str, budget: &Budget) -> Result<(Segment<'t>, &'t str), Limit> {
     let Some(dollar) = text.find('$') else { return Ok((Segment::Text(text), "")) };
     if dollar > 0 {
@@ -68,7 +68,7 @@ pub fn piece<'t>(text: &'t str, budget: &Budget) -> Result<(Segment<'t>, &'t str
     }
 }
 
-/// The variable's name at the beginning of a text.
+/// Returns the variable name at the start of `text`, or an empty string.
 fn name(text: &str) -> &str {
     let end = text.find(|c: char| c != '_' && !c.is_ascii_alphanumeric()).unwrap_or(text.len());
     if text.starts_with(|c: char| c.is_ascii_digit()) { "" } else { &text[..end] }
@@ -106,8 +106,8 @@ fn braced<'t>(text: &'t str, inside: &'t str, budget: &Budget) -> Result<(Segmen
     Ok((Segment::Braced(Braced { name, rest: Some((operator, colon, &text[start..end])) }), &text[end + 1..]))
 }
 
-/// The brace that closes the first one, or the line without it: a variable ends in the line in which it
-/// begins. The character behind an opening brace does not count.
+/// Finds the matching closing brace, which must be on the same line. The character after each opening brace
+/// is skipped.
 fn closing(text: &str) -> Result<usize, Unclosed<'_>> {
     let mut open = 0;
     let mut bytes = text.bytes().enumerate();
@@ -130,10 +130,10 @@ fn closing(text: &str) -> Result<usize, Unclosed<'_>> {
     Err(Unclosed(text))
 }
 
-/// A line in which a brace is not closed.
+/// A line with an unclosed brace.
 struct Unclosed<'t>(&'t str);
 
-/// Replaces all variables of a template.
+/// Substitutes all variables in `text`.
 pub fn substitute(text: &str, scope: &Scope) -> Result<String, TemplateError> {
     expand(text, scope, MAX_DEPTH)
 }
@@ -155,7 +155,7 @@ fn expand(text: &str, scope: &Scope, depth: usize) -> Result<String, TemplateErr
     Ok(result)
 }
 
-/// The beginning of a text, in which a reader finds the error.
+/// Returns the start of an invalid expression for an error message.
 fn excerpt(text: &str) -> String {
     let line = text.lines().next().unwrap_or_default();
     let end = line.find('}').map_or(line.len(), |end| end + 1);
@@ -179,7 +179,7 @@ fn value<'a>(name: &str, scope: &Scope<'a>) -> Result<Cow<'a, str>, TemplateErro
 fn choose<'a>(braced: &Braced, scope: &Scope<'a>, depth: usize) -> Result<Cow<'a, str>, TemplateError> {
     let Some((operator, colon, other)) = braced.rest else { return value(braced.name, scope) };
     let depth = depth.checked_sub(1).ok_or(Limit::Depth)?;
-    // The other text is worked out even if it is not used, so a variable that it requires must exist.
+    // The operand is expanded eagerly, so its required variables must be set even if it is unused.
     let other = expand(other, scope, depth)?;
     let value = find(braced.name, scope)?;
     let exists = value.as_deref().is_some_and(|value| !colon || !value.is_empty());

@@ -1,5 +1,4 @@
-//! The tree is a Compose file as YAML describes it, before it becomes a typed model. Each node knows its
-//! place.
+//! Untyped YAML tree with source positions, used until the typed model is built.
 
 use crate::error::{Cause, Fault};
 use crate::position::{Mark, Step};
@@ -7,36 +6,36 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// A map. Its order is that of the keys, as in Docker's output.
+/// A YAML map, sorted by key as in Docker's output.
 pub type Map = BTreeMap<Arc<str>, Node>;
 
-/// A value and where it stands.
+/// A value with its source position.
 #[derive(Debug, Clone, Default)]
 pub struct Node {
     pub value: Value,
     pub at: Mark,
-    /// Where the value's key stands, if it is in a map.
+    /// Position of the key, if the node is a map value.
     pub key: Mark,
 }
 
-/// What YAML can say. Copies of a text share it, so copies of a node are cheap.
+/// A YAML value. Strings are reference-counted to make cloning cheap.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum Value {
     #[default]
     Null,
     Bool(bool),
     Int(i64),
-    /// A whole number above those of `Int`.
+    /// An integer greater than `i64::MAX`.
     Large(u64),
     Float(f64),
-    /// A date or a time without quotes. No key of a Compose file takes one.
+    /// An unquoted date or timestamp. No Compose key accepts this type.
     Time(Arc<str>),
     Text(Arc<str>),
     List(Vec<Node>),
     Map(Map),
 }
 
-/// Nodes are equal if their values are, wherever they stand.
+/// Equality ignores source positions.
 impl PartialEq for Node {
     fn eq(&self, other: &Node) -> bool {
         self.value == other.value
@@ -48,22 +47,22 @@ impl Value {
         Value::Text(text.into())
     }
 
-    /// The kind of value, in the words of error messages.
+    /// Returns the type name used in error messages.
     pub fn kind(&self) -> &'static str {
         match self {
-            Value::Null => "nothing",
+            Value::Null => "null",
             Value::Bool(_) => "a boolean",
-            Value::Int(_) | Value::Large(_) => "a whole number",
+            Value::Int(_) | Value::Large(_) => "an integer",
             Value::Float(_) => "a number",
             Value::Time(_) => "a date",
-            Value::Text(_) => "text",
+            Value::Text(_) => "a string",
             Value::List(_) => "a list",
             Value::Map(_) => "a map",
         }
     }
 }
 
-/// Scalars in the way Go prints them. Lists and maps have no text.
+/// Formats scalars as Go does. Nulls, lists and maps produce no output.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -78,7 +77,7 @@ impl fmt::Display for Value {
 }
 
 impl Node {
-    /// A value that a rule adds because of the node that stands at this place.
+    /// Creates a synthesized node that is attributed to the position `at`.
     pub fn new(value: Value, at: Mark) -> Node {
         Node { value, at, key: at }
     }
@@ -130,7 +129,7 @@ impl Node {
         self.value == Value::Null
     }
 
-    /// Puts a value under a key, unless the key is there. Does nothing if this is no map.
+    /// Inserts `value` if `key` is absent. Does nothing if the node is not a map.
     pub fn fill(&mut self, key: &str, value: Value) {
         let at = self.at;
         if let Some(map) = self.map_mut() {
@@ -138,7 +137,7 @@ impl Node {
         }
     }
 
-    /// The entries of a map and the items of a list; nothing of a scalar.
+    /// Iterates over map entries or list items. Scalars have no children.
     pub fn children_mut(&mut self) -> Box<dyn Iterator<Item = (Step, &mut Node)> + '_> {
         match &mut self.value {
             Value::Map(map) => Box::new(map.iter_mut().map(|(key, node)| (Step::Key(key.clone()), node))),
@@ -147,7 +146,7 @@ impl Node {
         }
     }
 
-    /// How many nodes there are here and below.
+    /// Returns the number of nodes in this subtree.
     pub fn weight(&self) -> u64 {
         1 + match &self.value {
             Value::List(list) => list.iter().map(Node::weight).sum(),
@@ -156,7 +155,7 @@ impl Node {
         }
     }
 
-    /// Removes what is at the end of a path through maps.
+    /// Removes the entry at a path of map keys, if it exists.
     pub fn remove(&mut self, path: &[Arc<str>]) {
         let Some((last, way)) = path.split_last() else { return };
         let mut node = self;
@@ -169,7 +168,7 @@ impl Node {
         }
     }
 
-    /// An error about this node.
+    /// Creates an error located at this node.
     pub fn fault(&self, cause: impl Into<Cause>) -> Fault {
         Fault::new(self.at, cause)
     }

@@ -1,4 +1,4 @@
-//! YAML text to trees, with anchors, merge keys, and the tags `!reset` and `!override`.
+//! YAML parsing with support for anchors, merge keys and the `!reset` and `!override` tags.
 
 mod build;
 mod scalar;

@@ -1,11 +1,11 @@
-//! Foreign files give an error soon and in bounded memory, never a crash.
+//! Checks that malicious files fail quickly, in bounded memory and without panicking.
 
 use gantry_compose::{Cause, Error, Host, Limit, ReadError, Request, Variables, load};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Files in memory.
+/// In-memory file system.
 struct Files(BTreeMap<String, String>);
 
 impl Host for Files {
@@ -18,12 +18,12 @@ impl Host for Files {
     }
 }
 
-/// The processor time of this thread. Unlike the time of day, it does not depend on what else the machine does.
+/// Returns this thread's CPU time, which unlike wall-clock time is independent of system load.
 fn spent() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
 }
 
-/// Loads a project, which must not take long even without optimisation.
+/// Loads a project and asserts that this is fast, even in a debug build.
 fn answer(files: &[(&str, String)]) -> Result<usize, Error> {
     let files = files.iter().map(|(name, text)| (format!("/p/{name}"), text.clone())).collect();
     let start = spent();

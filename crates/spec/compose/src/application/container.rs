@@ -1,4 +1,4 @@
-//! The container of a service's tasks.
+//! Builds the container spec of a service.
 
 use super::{Diagnostics, LABEL_PROJECT, ServiceContext, host, literal, mounts};
 use crate::model::{
@@ -9,17 +9,17 @@ use gantry_model::service::{ContainerSpec, DnsConfig, Hook as Program, Hooks, Pu
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The usual time between two health checks.
+/// Default health check interval.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(30);
-/// The time between those of a container that has just started.
+/// Health check interval during the start period.
 const HEALTH_START_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A time in the nanoseconds of the API.
+/// Converts a duration to API nanoseconds, saturating on overflow.
 pub fn nanos(time: Duration) -> i64 {
     i64::try_from(time.as_nanos()).unwrap_or(i64::MAX)
 }
 
-/// The container of a service.
+/// Builds the container spec for a service.
 pub fn container(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> ContainerSpec {
     let service = subject.service;
     let image = subject.facts.images.get(subject.key).cloned().unwrap_or_default();
@@ -28,7 +28,7 @@ pub fn container(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Conta
         image: if image.reference.is_empty() { service.image.clone() } else { image.reference },
         image_id: image.id,
         labels: container_labels(subject),
-        // An empty text removes the image's entrypoint, an empty list says nothing.
+        // `[""]` clears the image's entrypoint, whereas an empty list inherits it.
         command: match &service.entrypoint {
             Command(Some(words)) if words.is_empty() => vec![String::new()],
             Command(words) => words.clone().unwrap_or_default(),
@@ -74,11 +74,11 @@ fn refuse_windows(subject: &ServiceContext<'_>, notes: &mut Diagnostics) {
         ("cpu_percent", service.cpu_percent != 0.0),
     ];
     for (key, _) in only_windows.into_iter().filter(|(_, is_given)| *is_given) {
-        notes.ignore(subject.path(key), "only containers of Windows have this");
+        notes.ignore(subject.path(key), "only applies to Windows containers");
     }
 }
 
-/// With these labels, tools that group containers by project find them.
+/// Returns the container labels, including those that tools use to group containers by Compose project.
 fn container_labels(subject: &ServiceContext<'_>) -> BTreeMap<String, String> {
     let mut labels = subject.service.labels.clone();
     labels.extend(subject.labels());
@@ -87,7 +87,7 @@ fn container_labels(subject: &ServiceContext<'_>) -> BTreeMap<String, String> {
     labels
 }
 
-/// `KEY=value`. A variable without a value is not set.
+/// Formats variables as `KEY=value`, omitting those without a value.
 fn environment(variables: &BTreeMap<String, Option<String>>) -> Vec<String> {
     let set = |(name, value): (&String, &Option<String>)| Some(format!("{name}={}", value.as_ref()?));
     variables.iter().filter_map(set).collect()
@@ -96,7 +96,8 @@ fn environment(variables: &BTreeMap<String, Option<String>>) -> Vec<String> {
 fn health(check: &Healthcheck) -> HealthConfig {
     let time = |time: Option<Duration>| time.map_or(0, nanos);
     let words = |first: &str, rest: &[String]| [&[first.to_owned()], rest].concat();
-    // Nobody wants to wait for the first interval. A check that fails before its end does not count.
+    // Treat the first interval as a start period, so that readiness is detected early and early failures do
+    // not count.
     let interval = check.interval.unwrap_or(HEALTH_INTERVAL);
     let begins_at_once =
         check.start_period.is_none() && check.start_interval.is_none() && interval > HEALTH_START_INTERVAL;
@@ -117,7 +118,7 @@ fn health(check: &Healthcheck) -> HealthConfig {
     }
 }
 
-/// Lines of /etc/hosts: `address name`.
+/// Formats `extra_hosts` as `/etc/hosts` lines (`address name`).
 fn hosts(service: &Service) -> Vec<String> {
     let lines = service.extra_hosts.0.iter();
     lines.flat_map(|(name, all)| all.iter().map(move |address| format!("{address} {name}"))).collect()
@@ -136,7 +137,8 @@ fn ulimit(name: &str, limit: &crate::model::Ulimit) -> Ulimit {
     Ulimit { name: name.to_owned(), soft: limit.soft, hard: limit.hard }
 }
 
-/// Images are there before a service is made or changed, so nodes need not ask a registry at each start.
+/// Returns the node-side pull policy. Images are pulled before deployment, so nodes need not contact a
+/// registry on every start.
 fn pull_policy(service: &Service) -> PullPolicy {
     match service.pull_policy {
         Some(Policy::Never) => PullPolicy::Never,
@@ -144,7 +146,7 @@ fn pull_policy(service: &Service) -> PullPolicy {
     }
 }
 
-/// Without a name, containers are called as by docker compose: `shop-web-1`.
+/// Returns the container name, defaulting to Docker Compose's scheme (`shop-web-1`).
 fn container_name(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> String {
     let name = &subject.service.container_name;
     if name.is_empty() {
@@ -154,18 +156,21 @@ fn container_name(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Stri
         return if is_numbered { numbered() } else { String::new() };
     }
     if !name.is_empty() && subject.service.replicas() > 1 {
-        let reason = format!("several containers can't have the name {name:?}: remove it, or scale to 1");
+        let reason = format!(
+            "multiple containers cannot share the name {name:?}; remove container_name or scale to 1"
+        );
         notes.refuse(subject.path("container_name"), reason);
     }
     name.clone()
 }
 
-/// The ports on which the program is expected to listen. What the image exposes is for its own program.
+/// Returns the ports to probe for readiness. The image's exposed ports apply only if its command is not
+/// overridden.
 fn ready_ports(subject: &ServiceContext<'_>, exposed: &[u16]) -> Vec<u16> {
     let service = subject.service;
     let shares = |other: &Service| matches!(&other.network_mode, Some(NetworkMode::Service(name)) if name == subject.key);
-    // Behind a VPN, for one, the ports are those of programs that start later.
-    // A migration may have inherited ports on which it never listens.
+    // In a shared network namespace (a VPN sidecar, for example), the ports belong to services that start
+    // later. A one-shot service such as a migration may inherit ports that it never listens on.
     if subject.project.services.values().any(shares) || subject.is_awaited() {
         return Vec::new();
     }

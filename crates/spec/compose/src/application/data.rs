@@ -1,5 +1,7 @@
-//! Secrets and configs. They can't be changed in a cluster, so each content gets a name of its own. A service with a
-//! new content is updated like one with a new image, and can return to the old one.
+//! Converts secrets and configs.
+//!
+//! Both are immutable in a cluster, so their names include a content hash. Changing the content therefore
+//! triggers a rolling update that can be rolled back, like changing the image.
 
 use super::{DIGEST_SUFFIX_LEN, Diagnostics, Facts, LABEL_STACK, MAX_DATA_NAME_LEN, ServiceContext};
 use crate::model::{Config, FileMount, Project, Secret};
@@ -8,33 +10,33 @@ use gantry_model::secret::DataSpec;
 use gantry_model::service::{ConfigReference, FileTarget, LogDriver, SecretReference};
 use std::collections::BTreeMap;
 
-/// The label with the key of a secret or config in its file.
+/// Label that holds the Compose key of a secret or config.
 const LABEL_KEY: &str = "com.docker.compose.key";
 
-/// The label with the path of a file below the folder that is mounted.
+/// Label that holds a file's relative path when a secret or config is sourced from a directory.
 pub const LABEL_PATH: &str = "gantry.path";
 
-/// Where a content comes from.
+/// Fields common to secret and config definitions.
 struct Source<'a> {
     kind: &'a str,
     key: &'a str,
     name: &'a str,
     file: &'a str,
-    /// The content itself, if it is not in a file.
+    /// Inline content, if the source is not a file.
     content: Option<&'a [u8]>,
     variable: &'a str,
     labels: &'a BTreeMap<String, String>,
     template_driver: &'a str,
 }
 
-/// The project's secrets.
+/// Builds the specs of the project's non-external secrets.
 pub fn secrets(project: &Project, facts: &Facts, notes: &mut Diagnostics) -> Vec<DataSpec> {
     let source = |(key, secret): (&'_ String, &'_ Secret)| -> Vec<DataSpec> {
         if secret.external {
             return Vec::new();
         }
         if !secret.driver.is_empty() {
-            notes.refuse(format!("secrets.{key}.driver"), "there are no drivers for secrets");
+            notes.refuse(format!("secrets.{key}.driver"), "secret drivers are not supported");
             return Vec::new();
         }
         let value = secret.value.0.as_ref().map(String::as_bytes);
@@ -53,7 +55,7 @@ pub fn secrets(project: &Project, facts: &Facts, notes: &mut Diagnostics) -> Vec
     project.secrets.iter().flat_map(source).collect()
 }
 
-/// The project's configs.
+/// Builds the specs of the project's non-external configs.
 pub fn configs(project: &Project, facts: &Facts, notes: &mut Diagnostics) -> Vec<DataSpec> {
     let source = |(key, config): (&'_ String, &'_ Config)| -> Vec<DataSpec> {
         if config.external {
@@ -75,7 +77,7 @@ pub fn configs(project: &Project, facts: &Facts, notes: &mut Diagnostics) -> Vec
 }
 
 impl Source<'_> {
-    /// What the managers keep of it: one content, or one for each file of a folder.
+    /// Builds one spec, or one per file if the source is a directory.
     fn into_specs(self, project: &Project, facts: &Facts, notes: &mut Diagnostics) -> Vec<DataSpec> {
         let path = format!("{}.{}", self.kind, self.key);
         let files: Vec<(&str, &[u8])> = match (self.file, self.content) {
@@ -87,14 +89,17 @@ impl Source<'_> {
             (file, _) => facts.files_at(file).map(|(below, file)| (below, file.content.as_slice())).collect(),
         };
         if files.is_empty() {
-            notes.refuse(path.clone(), format!("{} can't be read", self.file));
+            notes.refuse(path.clone(), format!("{} cannot be read", self.file));
         }
         let longest = if self.kind == "secrets" { MAX_SECRET_SIZE } else { MAX_CONFIG_SIZE };
         let mut made = Vec::new();
         for (below, content) in files {
             if content.len() > longest {
                 let (size, file) = (content.len(), if below.is_empty() { "it" } else { below });
-                notes.refuse(path.clone(), format!("{file} has {size} bytes: up to {longest} are possible"));
+                notes.refuse(
+                    path.clone(),
+                    format!("{file} is {size} bytes, which exceeds the limit of {longest} bytes"),
+                );
                 continue;
             }
             made.push(self.spec(below, content, project, facts));
@@ -103,10 +108,10 @@ impl Source<'_> {
     }
 
     fn spec(&self, below: &str, content: &[u8], project: &Project, facts: &Facts) -> DataSpec {
-        // Managers keep nothing that is empty. This template becomes an empty file.
+        // Managers reject empty data, so use a template that renders to an empty file.
         let (content, driver) =
             if content.is_empty() { (EMPTY, "golang") } else { (content, self.template_driver) };
-        // Everything that can't be changed later.
+        // Hash all immutable fields.
         let mut parts = vec![facts.key.as_bytes(), self.key.as_bytes(), driver.as_bytes(), content];
         parts.extend(Some(below.as_bytes()).filter(|below| !below.is_empty()));
         let hash: String =
@@ -130,13 +135,13 @@ impl Source<'_> {
     }
 }
 
-/// A template of nothing.
+/// Template that renders to an empty string.
 const EMPTY: &[u8] = b"{{\"\"}}";
-/// The managers take no larger ones.
+/// Size limits that managers enforce, in bytes.
 const MAX_SECRET_SIZE: usize = 500 * 1024;
 const MAX_CONFIG_SIZE: usize = 1000 * 1024;
 
-/// What a service gets of something that it mounts: names in the cluster, each with its place. A folder has several.
+/// Returns the cluster object name and target file for a mount. A directory source yields several pairs.
 fn files(
     subject: &ServiceContext<'_>,
     mount: &FileMount,
@@ -157,12 +162,12 @@ fn files(
     if !files.is_empty() {
         return files;
     }
-    // It is external.
+    // External objects have no generated spec.
     vec![(name.to_owned(), file_target(subject, mount, "", target))]
 }
 
-/// A file of the machine keeps its owner and permissions, as with a mount. Keys must not be readable by all, and scripts
-/// are executable.
+/// Builds the target file settings. Owner and mode default to those of the source file, as with a bind mount,
+/// so that keys stay private and scripts stay executable.
 fn file_target(subject: &ServiceContext<'_>, mount: &FileMount, path: &str, target: String) -> FileTarget {
     let found = subject.facts.files.get(path);
     let or = |given: &String, found: Option<u32>| {
@@ -176,7 +181,7 @@ fn file_target(subject: &ServiceContext<'_>, mount: &FileMount, path: &str, targ
     }
 }
 
-/// The secrets that a service mounts.
+/// Returns references to the secrets that a service mounts.
 pub fn secret_references(subject: &ServiceContext<'_>, made: &[DataSpec]) -> Vec<SecretReference> {
     let references = |mount: &FileMount| {
         let secret = subject.project.secrets.get(&mount.source);
@@ -192,7 +197,7 @@ pub fn secret_references(subject: &ServiceContext<'_>, made: &[DataSpec]) -> Vec
     subject.service.secrets.iter().flat_map(references).collect()
 }
 
-/// The configs that a service mounts.
+/// Returns references to the configs that a service mounts.
 pub fn config_references(subject: &ServiceContext<'_>, made: &[DataSpec]) -> Vec<ConfigReference> {
     let references = |mount: &FileMount| {
         let config = subject.project.configs.get(&mount.source);

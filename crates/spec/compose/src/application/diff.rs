@@ -1,4 +1,4 @@
-//! The differences between two service specs, in the keys of a Compose file.
+//! Compares two service specs and reports the changes as Compose keys.
 
 use gantry_model::container::{DeviceMapping, Resources, Ulimit};
 use gantry_model::duration;
@@ -7,14 +7,15 @@ use gantry_resources::application::api::FieldChange;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Replaces a value that may be a credential.
+/// Placeholder for a value that may be a credential.
 const HIDDEN: &str = "(hidden)";
-/// Parts of the names of settings whose values are hidden. The output of a dry run often ends up in CI logs.
+/// Substrings that mark a setting as sensitive. Such values are hidden because dry-run output often ends up
+/// in CI logs.
 const SENSITIVE_WORDS: [&str; 9] =
     ["pass", "pw", "secret", "token", "key", "credential", "auth", "salt", "dsn"];
 
-/// Compose keys by the path of a field in `ContainerSpec`, `TaskSpec` or `ServiceSpec`. Other paths are converted to
-/// snake case. An empty key stands for a field that users do not set.
+/// Maps field paths in `ContainerSpec`, `TaskSpec` and `ServiceSpec` to Compose keys. Unlisted paths are
+/// converted to snake case. An empty key hides an internal field.
 const KEYS: [(&str, &str); 47] = [
     ("Args", "command"),
     ("Command", "entrypoint"),
@@ -64,7 +65,7 @@ const KEYS: [(&str, &str); 47] = [
     ("ForceUpdate", ""),
     ("Runtime", ""),
 ];
-/// The last parts of keys whose values are nanoseconds.
+/// Final components of keys whose values are in nanoseconds.
 const DURATIONS: [&str; 8] = [
     "stop_grace_period",
     "interval",
@@ -103,7 +104,8 @@ fn is_sensitive(key: &str, value: &str) -> bool {
     has_userinfo || (!is_name && has_word(key)) || (is_command && has_word(value))
 }
 
-/// Flattens a spec. Lists of named things get an entry per element, so that a change shows only that element.
+/// Flattens a spec into key-value pairs. Named list elements get separate entries so that a diff shows only
+/// the changed element.
 fn settings(spec: &ServiceSpec, network_name: impl Fn(&str) -> String) -> Settings {
     let (mut spec, mut all) = (spec.clone(), Settings::new());
     all.insert("deploy.mode".to_owned(), spec.mode.as_str().to_owned());
@@ -138,7 +140,7 @@ fn settings(spec: &ServiceSpec, network_name: impl Fn(&str) -> String) -> Settin
     all
 }
 
-/// Moves the settings of a container that need a form of their own.
+/// Moves the container settings that need special formatting into `all`.
 fn take_lists(container: &mut ContainerSpec, all: &mut Settings) {
     if let Some(id) = container.image_id.strip_prefix("sha256:").and_then(|id| id.get(..12)) {
         container.image = format!("{} ({id})", container.image);
@@ -158,7 +160,7 @@ fn take_lists(container: &mut ContainerSpec, all: &mut Settings) {
     if let Some(host) = &mut container.host {
         take_devices(&mut host.resources, all);
     }
-    // Admission adds these.
+    // These labels are added during admission, not by the user.
     container.labels.retain(|key, _| !key.starts_with("gantry.same"));
     for (prefix, map) in [("labels", &mut container.labels), ("sysctls", &mut container.sysctls)] {
         all.extend(std::mem::take(map).into_iter().map(|(key, value)| (format!("{prefix}.{key}"), value)));
@@ -210,7 +212,7 @@ fn take_devices(resources: &mut Resources, all: &mut Settings) {
     }
 }
 
-/// Adds the fields of an object below a key, in snake case.
+/// Adds the fields of `object` under `key`, in snake case.
 fn add_fields(key: &str, object: &Value, all: &mut Settings) {
     let mut fields = Settings::new();
     flatten("", object, &mut fields);
@@ -225,7 +227,7 @@ fn port(port: &PortConfig) -> String {
     format!("{address}{published}{}/{}{mode}", port.target_port, port.protocol).replace("/tcp", "")
 }
 
-/// Collects the values that are set, by their dotted paths.
+/// Collects non-default values, keyed by dotted path.
 fn flatten(path: &str, value: &Value, all: &mut Settings) {
     let text = match value {
         Value::Object(fields) => {
@@ -260,7 +262,7 @@ fn snake_case(path: &str) -> String {
     key
 }
 
-/// Formats a number as a Compose file would have it.
+/// Formats a number in the unit that Compose uses for `key`.
 fn in_units(key: &str, value: String) -> String {
     let (Ok(number), Some(last)) = (value.parse::<i64>(), key.rsplit('.').next()) else { return value };
     match last {

@@ -1,11 +1,13 @@
-//! `x-gantry.faults` of a service: faults on purpose, by name. Their target is this service, and `service=` means one of the file.
+//! Converts `x-gantry.faults`, a map of named fault injection rules.
+//!
+//! A rule targets its own service by default, and `service=` selectors accept Compose service names.
 
 use super::http_ingress::{KEY, text};
 use super::{Diagnostics, ServiceContext, service_name, shortened};
 use crate::tree::{Node, Value};
 use gantry_model::fault::{APPLICATION_LABEL, FaultSpec, InvalidFault, MAX_NAME_LEN, Settings};
 
-/// The faults of a service.
+/// Builds the fault specs that a service declares.
 pub fn for_service(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Vec<FaultSpec> {
     let Some(Value::Map(own)) = subject.service.extensions.0.get(KEY).map(|node| &node.value) else {
         return Vec::new();
@@ -17,7 +19,7 @@ pub fn for_service(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Vec
         Some(_) => {
             notes.refuse(
                 path,
-                "it must be a map of names to settings, such as {slow: {latency: 600ms, for: 10s}}",
+                "expected a map of fault names to settings, such as {slow: {latency: 600ms, for: 10s}}",
             );
             return Vec::new();
         }
@@ -45,8 +47,9 @@ fn fault(subject: &ServiceContext<'_>, name: &str, node: &Node) -> Result<FaultS
         let nodes =
             if let Value::List(all) = &node.value { all.as_slice() } else { std::slice::from_ref(node) };
         let values: Option<Vec<String>> = nodes.iter().map(|node| text(node, ",").map(named)).collect();
-        let values =
-            values.ok_or_else(|| InvalidFault::new(key, "it must be a text, a number, or a list of them"))?;
+        let values = values.ok_or_else(|| {
+            InvalidFault::new(key, "expected a string, a number, or a list of strings or numbers")
+        })?;
         settings.0.insert(key.to_string(), values);
     }
     let own = service_name(&project.name, subject.key);

@@ -1,4 +1,4 @@
-//! The keys of a service for which Docker's services have no field.
+//! Converts the service keys that have no equivalent in Docker's service spec.
 
 use super::mounts::api_sockets;
 use super::{Diagnostics, ServiceContext, service_name};
@@ -7,7 +7,7 @@ use gantry_model::container::{DeviceMapping, DeviceRequest, Resources, ThrottleD
 use gantry_model::service::HostOptions;
 use std::collections::BTreeMap;
 
-/// The options, if there are any.
+/// Builds the host options, or returns `None` if all are at their defaults.
 pub fn options(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Option<HostOptions> {
     let service = subject.service;
     refuse(subject, notes);
@@ -53,7 +53,7 @@ pub fn options(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Option<
     (options != HostOptions::default()).then_some(options)
 }
 
-/// A filter of system calls is a file of this machine, and goes with the service.
+/// Returns `security_opt` with seccomp profiles inlined, since other nodes cannot read the local files.
 fn security_options(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Vec<String> {
     let mut options = subject.service.security_opt.clone();
     for (index, option) in options.iter_mut().enumerate() {
@@ -62,15 +62,17 @@ fn security_options(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Ve
         match profile.and_then(|file| String::from_utf8(file.content.clone()).ok()) {
             Some(profile) => *option = format!("seccomp={profile}"),
             None => {
-                notes
-                    .refuse(subject.path(&format!("security_opt[{index}]")), format!("{path} can't be read"));
+                notes.refuse(
+                    subject.path(&format!("security_opt[{index}]")),
+                    format!("{path} cannot be read"),
+                );
             }
         }
     }
     options
 }
 
-/// The size is the only option of the storage.
+/// Validates and returns `storage_opt`. Only `size` is supported.
 fn storage_options(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap<String, String> {
     let options = &subject.service.storage_opt;
     for (key, value) in options {
@@ -81,13 +83,13 @@ fn storage_options(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTr
     options.clone()
 }
 
-/// The file that a security option names.
+/// Returns the profile path if `option` refers to a seccomp profile file.
 pub fn seccomp_file(option: &str) -> Option<&str> {
     let value = option.strip_prefix("seccomp").and_then(|rest| rest.strip_prefix(['=', ':']))?;
     (!matches!(value, "unconfined" | "builtin") && !value.trim_start().starts_with('{')).then_some(value)
 }
 
-/// The container of another service of the project.
+/// Returns a `service:NAME` reference to another service in the project.
 fn of_service(subject: &ServiceContext<'_>, name: &str) -> String {
     format!("service:{}", service_name(&subject.project.name, name))
 }
@@ -107,11 +109,11 @@ fn refuse(subject: &ServiceContext<'_>, notes: &mut Diagnostics) {
         notes.refuse(subject.path(key), reason.to_string());
     }
     if !service.mac_address.is_empty() && service.network_mode.is_some() {
-        notes.ignore(subject.path("mac_address"), "with a network_mode, it is the network's to choose");
+        notes.ignore(subject.path("mac_address"), "ignored because network_mode is set");
     }
 }
 
-/// Devices by what they can do, and those that vendors' files name.
+/// Collects the devices requested by capability or by CDI name.
 fn device_requests(service: &Service) -> Vec<DeviceRequest> {
     let reserved = service.deploy.as_ref().and_then(|deploy| deploy.resources.reservations.as_ref());
     let able = service.gpus.iter().chain(reserved.into_iter().flat_map(|reserved| &reserved.devices));
@@ -122,7 +124,7 @@ fn device_requests(service: &Service) -> Vec<DeviceRequest> {
             DeviceCount::Some(count) => count,
         },
         device_ids: request.device_ids.clone(),
-        // Only for gpus, the ability need not be said.
+        // Only `gpus` entries may omit capabilities.
         capabilities: match request.capabilities.is_empty() {
             true => vec![vec!["gpu".to_owned()]],
             false => vec![request.capabilities.clone()],

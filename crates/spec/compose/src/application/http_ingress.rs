@@ -1,7 +1,12 @@
-//! The key `x-gantry` of a service says what the front door needs: `host`, `port` and so on. Each becomes the label
-//! `gantry.http.KEY`. Those below `autoscale` become the labels `gantry.scale.KEY` of the scaler, and those below `function`
-//! the labels `gantry.function.KEY`. `schedule`, and the keys below `job`, become the labels `gantry.job.KEY`.
-//! `sockets` and `handover` become `gantry.sockets` and `gantry.handover`.
+//! Converts a service's `x-gantry` extension to labels.
+//!
+//! | Key | Label |
+//! |---|---|
+//! | HTTP ingress keys such as `host` and `port` | `gantry.http.KEY` |
+//! | `autoscale.KEY` | `gantry.scale.KEY` |
+//! | `function.KEY` | `gantry.function.KEY` |
+//! | `schedule`, `job.KEY` | `gantry.job.KEY` |
+//! | `sockets`, `handover` | `gantry.sockets`, `gantry.handover` |
 
 use super::{Diagnostics, ServiceContext, service_name};
 use crate::tree::{Node, Value};
@@ -12,12 +17,12 @@ use std::collections::BTreeMap;
 
 pub(super) const KEY: &str = "x-gantry";
 
-/// The labels that the key stands for.
+/// Returns the labels that correspond to the service's `x-gantry` settings.
 pub fn labels(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap<String, String> {
     let mut labels = BTreeMap::new();
     let Some(node) = subject.service.extensions.0.get(KEY) else { return labels };
     let Value::Map(entries) = &node.value else {
-        notes.refuse(subject.path(KEY), "it must be a map, such as {host: shop.example.org}");
+        notes.refuse(subject.path(KEY), "expected a map, such as {host: shop.example.org}");
         return labels;
     };
     let mut add = |label, key: &str, node| add(&mut labels, label, node, subject, key, notes);
@@ -57,17 +62,16 @@ pub fn labels(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap
         }
     }
     match entries.iter().find(|(key, _)| key.as_ref() == "job").map(|(_, node)| &node.value) {
-        // Without any setting, it is a job that runs on request.
+        // A job without a schedule runs on demand.
         Some(Value::Map(_) | Value::Null) => drop(labels.entry(job_label("schedule")).or_default()),
-        Some(_) => {
-            notes.refuse(subject.path(&format!("{KEY}.job")), "it must be a map, such as {retries: 3}")
-        }
+        Some(_) => notes.refuse(subject.path(&format!("{KEY}.job")), "expected a map, such as {retries: 3}"),
         None => {}
     }
     labels
 }
 
-/// Refuses wrong settings of a job, and keys that have no meaning without a host. A misspelt schedule would run the job at once.
+/// Rejects invalid job and handover settings, and ingress keys without `host`. Otherwise, a misspelled
+/// `schedule` would make the job run immediately.
 pub fn check(subject: &ServiceContext<'_>, spec: &ServiceSpec, notes: &mut Diagnostics) {
     if let Err(reason) = job::JobSpec::from_service(spec) {
         notes.refuse(subject.path(KEY), reason.to_string());
@@ -80,7 +84,7 @@ pub fn check(subject: &ServiceContext<'_>, spec: &ServiceSpec, notes: &mut Diagn
     };
     let has = |key: &str| all_labels(spec).any(|(label, _)| label.strip_prefix("gantry.http.") == Some(key));
     for (key, _) in entries.iter().filter(|(key, _)| has(key.as_ref()) && !has("host")) {
-        let reason = "without a host there are only schedule, singleton, job, autoscale, function, lifecycle, class, owner, faults, sockets and handover; the other settings of a job stand below job";
+        let reason = "without a host, the only valid keys are schedule, singleton, job, autoscale, function, lifecycle, class, owner, faults, sockets and handover; other job settings belong under job";
         notes.refuse(subject.path(&format!("{KEY}.{key}")), reason);
     }
 }
@@ -89,7 +93,7 @@ fn job_label(key: &str) -> String {
     if key == "singleton" { job::SINGLETON_LABEL.to_owned() } else { format!("{}{key}", job::PREFIX) }
 }
 
-/// Gives the jobs that a job follows the names of their services, if they are in the same file.
+/// Rewrites the Compose service names in a job's `after` list to cluster service names.
 pub fn name_leaders(subject: &ServiceContext<'_>, labels: &mut BTreeMap<String, String>) {
     let Some(after) = labels.get_mut(&job_label("after")) else { return };
     let named = |leader: &str| {
@@ -110,12 +114,14 @@ fn add(
     key: &str,
     notes: &mut Diagnostics,
 ) {
-    // Cron expressions have commas of their own.
+    // Cron expressions can contain commas.
     let separator = if label.ends_with(".schedule") { ";" } else { "," };
     match text(node, separator) {
         Some(text) => drop(labels.insert(label, text)),
-        None => notes
-            .refuse(subject.path(&format!("{KEY}.{key}")), "it must be a text, a number, or a list of them"),
+        None => notes.refuse(
+            subject.path(&format!("{KEY}.{key}")),
+            "expected a string, a number, or a list of strings or numbers",
+        ),
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a service's containers see of the outside: volumes, folders, memory, images.
+//! Converts a service's volume, bind, tmpfs and image mounts.
 
 use super::{DIGEST_SUFFIX_LEN, Diagnostics, LABEL_PROJECT, ServiceContext, labels, literal};
 use crate::model::{DeployMode, Mount, MountKind, Recursive, Service};
@@ -9,12 +9,12 @@ use gantry_model::digest::Digest;
 use gantry_model::task_volume::{ANONYMOUS_LABEL, is_application_path, is_below};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The label with the key of a volume in its file.
+/// Label that holds the Compose key of a volume.
 const LABEL_VOLUME: &str = "com.docker.compose.volume";
-/// Gives each replica its own volume.
+/// Template that gives each replica its own volume.
 const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
 
-/// All mounts of a service. `wished` are the paths that its image wants to keep.
+/// Builds all mounts of a service. `wished` lists the volume paths that its image declares.
 pub fn mounts(subject: &ServiceContext<'_>, wished: &[String], notes: &mut Diagnostics) -> Vec<Wanted> {
     let given = subject.service.volumes.iter().enumerate().filter(|(_, mount)| !is_api_socket(mount));
     let mut mounts: Vec<Wanted> = given.map(|(index, mount)| one(subject, index, mount, notes)).collect();
@@ -31,8 +31,8 @@ pub fn mounts(subject: &ServiceContext<'_>, wished: &[String], notes: &mut Diagn
     mounts
 }
 
-/// Returns the mount points that a service gets through `volumes_from`. As in Docker, they take precedence over the
-/// volumes of its image.
+/// Returns the mount points that a service gets through `volumes_from`. As in Docker, they take precedence
+/// over the volumes of its image.
 fn inherited_targets<'a>(subject: &ServiceContext<'a>, image_volumes: &'a [String]) -> Vec<&'a str> {
     let (project, mut targets, mut seen) = (subject.project, Vec::new(), BTreeSet::new());
     let mut pending = Vec::from_iter(&subject.service.volumes_from);
@@ -53,14 +53,14 @@ fn inherited_targets<'a>(subject: &ServiceContext<'a>, image_volumes: &'a [Strin
     targets.into_iter().map(|target| target.trim_end_matches('/')).collect()
 }
 
-/// Where files for Docker expect the API of the engine. Here they mean the engine that runs the container.
+/// Standard Docker socket paths. Bind mounts of these are redirected to the API socket of the task's node.
 const API_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 
 fn is_api_socket(mount: &Mount) -> bool {
     mount.kind == MountKind::Bind && API_SOCKETS.contains(&mount.source.as_str())
 }
 
-/// Where a service gets the socket of its node's API.
+/// Returns the container paths at which to mount the node's API socket.
 pub fn api_sockets(service: &Service) -> Vec<String> {
     let mounted =
         service.volumes.iter().filter(|mount| is_api_socket(mount)).map(|mount| mount.target.clone());
@@ -91,15 +91,15 @@ fn one(subject: &ServiceContext<'_>, index: usize, mount: &Mount, notes: &mut Di
                 Some(TmpfsOptions { size_bytes: memory.size.0, mode, ..Default::default() });
         }
         MountKind::Image => {
-            // All nodes mount the same image, and another one under this name is a change.
+            // Pin the image so that all nodes mount the same one and a retag triggers an update.
             if let Some(image) = subject.facts.mounted.get(&mount.source) {
                 wanted.source.clone_from(if image.id.is_empty() { &image.reference } else { &image.id });
             }
             let subpath = mount.image.clone().unwrap_or_default().subpath;
             wanted.image_options = Some(ImageOptions { subpath });
         }
-        MountKind::Cluster => notes.refuse(path, "there are no cluster volumes"),
-        MountKind::Pipe => notes.refuse(path, "only Windows has named pipes"),
+        MountKind::Cluster => notes.refuse(path, "cluster volumes are not supported"),
+        MountKind::Pipe => notes.refuse(path, "named pipes are only supported on Windows"),
     }
     wanted
 }
@@ -108,7 +108,7 @@ fn volume(subject: &ServiceContext<'_>, mount: &Mount, wanted: &mut Wanted) {
     let options = mount.volume.clone().unwrap_or_default();
     let volume = subject.project.volumes.get(&mount.source).cloned().unwrap_or_default();
     if !volume.name.is_empty() {
-        // No valid name has braces, so this template cannot change the meaning of a file for Compose.
+        // Braces are invalid in volume names, so allowing this template cannot affect a valid Compose file.
         wanted.source = Vec::from_iter(volume.name.split(SLOT_TEMPLATE).map(literal)).join(SLOT_TEMPLATE);
     }
     let mut all = options.labels;
@@ -133,7 +133,7 @@ fn literals(map: BTreeMap<String, String>) -> BTreeMap<String, String> {
     map.into_iter().map(|(key, value)| (key, literal(&value))).collect()
 }
 
-/// Whether a volume is one that [`nameless`] has named for a service.
+/// Returns whether `volume` is a name generated for one of the service's anonymous volumes.
 pub fn is_nameless_volume(project: &str, service: &str, volume: &str) -> bool {
     let rest = volume.strip_prefix(project).and_then(|rest| rest.strip_prefix('_'));
     let rest = rest.and_then(|rest| rest.strip_prefix(service)).and_then(|rest| rest.strip_prefix('_'));
@@ -143,8 +143,8 @@ pub fn is_nameless_volume(project: &str, service: &str, volume: &str) -> bool {
     rest.and_then(|rest| rest.split_once('_')).is_some_and(|(hash, slot)| is_digest(hash) && is_slot(slot))
 }
 
-/// A volume without a name. `docker compose` hands it from a container to the next one. So here each slot has one with
-/// a made-up name.
+/// Builds the mount for an anonymous volume. `docker compose` reuses such volumes when it recreates a
+/// container, so each slot gets a stable generated name.
 fn nameless(subject: &ServiceContext<'_>, target: &str) -> Wanted {
     let hash: String =
         Digest::from_content(target.as_bytes()).hex().chars().take(DIGEST_SUFFIX_LEN).collect();
@@ -171,7 +171,10 @@ fn bind(
         check_other_nodes(subject, mount, path, notes);
     }
     if options.create_host_path.is_on() && subject.facts.missing.contains(&mount.source) {
-        notes.ignore(path, format!("{} is not there, and becomes an empty folder", mount.source));
+        notes.ignore(
+            path,
+            format!("{} does not exist and will be created as an empty directory", mount.source),
+        );
     }
     let recursive = options.recursive.unwrap_or_default();
     wanted.bind_options = Some(BindOptions {
@@ -183,8 +186,8 @@ fn bind(
     });
 }
 
-/// Says what other nodes may lack. The managers pin a replicated service to the node that has the path, so only a
-/// global one could get an empty directory.
+/// Reports bind sources that may be missing on other nodes. Managers pin a replicated service to the node
+/// that has the path, so only global services can end up with an empty directory.
 fn check_other_nodes(subject: &ServiceContext<'_>, mount: &Mount, path: &str, notes: &mut Diagnostics) {
     const PIN_HINT: &str = "add deploy.placement.constraints: [node.hostname == NAME]";
     let source = &crate::path::clean(&mount.source);
@@ -202,15 +205,15 @@ fn check_other_nodes(subject: &ServiceContext<'_>, mount: &Mount, path: &str, no
     let is_global =
         deploy.is_some_and(|deploy| matches!(deploy.mode, Some(DeployMode::Global | DeployMode::GlobalJob)));
     if !mount.bind.clone().unwrap_or_default().create_host_path.is_on() {
-        notes.ignore(path, format!("each node needs {source}. On one that lacks it, the container does not start: create it on all nodes, or {PIN_HINT}"));
+        notes.ignore(path, format!("the container will not start on nodes that lack {source}; create it on all nodes, or {PIN_HINT}"));
     } else if is_global && is_own {
         notes.refuse(path, format!("{source} is on this machine, but the service runs on all nodes: use configs for files, or {PIN_HINT}. If all nodes have it, use the long syntax with bind.create_host_path: false"));
     } else if is_global {
-        notes.ignore(path, format!("each node that runs the service needs {source}. On one that lacks it, it becomes an empty directory: create it there"));
+        notes.ignore(path, format!("{source} will be an empty directory on nodes that lack it; create it on each node that runs the service"));
     }
 }
 
-/// The host name or the id of the only node on which the service runs.
+/// Returns the hostname or ID of the node that a constraint pins the service to.
 fn pinned_to<'a>(subject: &ServiceContext<'a>) -> Option<&'a str> {
     let mut constraints = subject.service.deploy.iter().flat_map(|deploy| &deploy.placement.constraints);
     constraints.find_map(|constraint| {
@@ -219,7 +222,7 @@ fn pinned_to<'a>(subject: &ServiceContext<'a>) -> Option<&'a str> {
     })
 }
 
-/// Whether the service runs on one particular node.
+/// Returns whether a constraint pins the service to a single node.
 pub fn is_pinned(subject: &ServiceContext<'_>) -> bool {
     pinned_to(subject).is_some()
 }

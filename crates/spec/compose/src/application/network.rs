@@ -1,4 +1,4 @@
-//! How a service is connected: networks, names and published ports.
+//! Converts a service's networks, aliases and published ports.
 
 use super::mounts::is_pinned;
 use super::{Diagnostics, OPTION_LINK_LOCAL, OPTION_MAC, ServiceContext, has_network};
@@ -10,17 +10,18 @@ use gantry_model::service::{
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// The option of a bridge for the address at which ports are published.
+/// Bridge option that sets the default host address for published ports.
 pub const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
 
-/// The networks of a service. The first one that leads outside gives it the default route.
+/// Builds the network attachments in priority order. The first non-internal network provides the default
+/// route.
 pub fn attachments(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Vec<NetworkAttachmentConfig> {
     let target = |name: &str| NetworkAttachmentConfig { target: name.to_owned(), ..Default::default() };
     match &subject.service.network_mode {
         Some(NetworkMode::Host) => return vec![target("host")],
         Some(NetworkMode::None) => return vec![target("none")],
         Some(NetworkMode::Network(name)) => return vec![target(name)],
-        // The container that it shares has the networks.
+        // The container that owns the shared namespace holds the attachments.
         Some(NetworkMode::Service(_) | NetworkMode::Container(_)) => return Vec::new(),
         None => {}
     }
@@ -28,7 +29,7 @@ pub fn attachments(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Vec
     let mut networks: Vec<(&String, Attachment)> =
         subject.service.networks.iter().map(|(key, attachment)| (key, given(attachment))).collect();
     networks.sort_by_key(|(_, attachment)| std::cmp::Reverse((attachment.gw_priority, attachment.priority)));
-    // The service's own `mac_address` is that of its first network.
+    // A service-level `mac_address` applies to the first network.
     let first = networks.first().map(|(key, _)| *key);
     networks.into_iter().filter_map(|(key, attachment)| one(subject, key, attachment, first, notes)).collect()
 }
@@ -48,7 +49,7 @@ fn one(
     if !addresses.is_empty() && has_several(subject) {
         notes.refuse(
             path("ipv4_address"),
-            "several containers can't have one address: remove it, or scale to 1",
+            "multiple containers cannot share a static address; remove it or scale to 1",
         );
     }
     let mut driver_opts = attachment.driver_opts;
@@ -67,7 +68,8 @@ fn one(
         notes.ignore(
             subject.path(&format!("networks.{key}")),
             format!(
-                "network {} is this machine's own: only nodes that have one can run the service",
+                "network {} is local to this node; the service can only run on nodes that have a network \
+                 with this name",
                 network.name
             ),
         );
@@ -84,14 +86,15 @@ fn one(
     })
 }
 
-/// Whether the service has more than one container.
+/// Returns whether the service runs more than one container.
 fn has_several(subject: &ServiceContext<'_>) -> bool {
     let mode = subject.service.deploy.as_ref().and_then(|deploy| deploy.mode);
     let is_everywhere = matches!(mode, Some(DeployMode::Global | DeployMode::GlobalJob));
     subject.service.replicas() > 1 || is_everywhere && subject.facts.has_other_nodes
 }
 
-/// The options for the MAC address and the link-local addresses of a container. `first` is the key of its first network.
+/// Builds the attachment options for MAC and link-local addresses. `first` is the key of the service's first
+/// network.
 fn link_options(
     subject: &ServiceContext<'_>,
     key: &str,
@@ -99,7 +102,7 @@ fn link_options(
     first: Option<&String>,
     notes: &mut Diagnostics,
 ) -> BTreeMap<String, String> {
-    const DRIVER_HINT: &str = "use driver macvlan, or an external network of the node";
+    const DRIVER_HINT: &str = "use the macvlan driver or an external node-local network";
     let mut options = BTreeMap::new();
     let Some(network) = subject.project.networks.get(key) else { return options };
     let spans_nodes = match network.driver.as_str() {
@@ -107,7 +110,7 @@ fn link_options(
         "" | "bridge" | "overlay" => matches!(network.ipam.driver.as_str(), "" | "default"),
         _ => false,
     };
-    let several = "several containers can't have one address: remove it, or scale to 1";
+    let several = "multiple containers cannot share a static address; remove it or scale to 1";
     let (path, mac) = match &attachment.mac_address {
         mac if mac.is_empty() && first.is_some_and(|first| first == key) => {
             (subject.path("mac_address"), &subject.service.mac_address)
@@ -118,22 +121,24 @@ fn link_options(
         () if mac.is_empty() => {}
         () if spans_nodes => notes.ignore(
             path,
-            format!("in a network that spans nodes, it follows from the IP address: {DRIVER_HINT}"),
+            format!("overlay networks derive the MAC address from the IP address; {DRIVER_HINT}"),
         ),
-        () if !is_mac(mac) => notes.refuse(path, format!("{mac:?} is no MAC address of one interface")),
+        () if !is_mac(mac) => notes.refuse(path, format!("{mac:?} is not a valid unicast MAC address")),
         () if has_several(subject) => notes.refuse(path, several),
         () => drop(options.insert(OPTION_MAC.to_owned(), mac.clone())),
     }
     let (path, local) = (subject.path(&format!("networks.{key}.link_local_ips")), &attachment.link_local_ips);
     match local.iter().find(|text| link_local(text).is_none()) {
         _ if local.is_empty() => {}
-        Some(bad) => notes.refuse(path, format!("{bad:?} is no link-local address")),
+        Some(bad) => notes.refuse(path, format!("{bad:?} is not a valid link-local address")),
         None if has_several(subject) => notes.refuse(path, several),
         None => {
             if spans_nodes && subject.facts.has_other_nodes {
                 notes.ignore(
                     path,
-                    format!("only containers on the same node reach these addresses: {DRIVER_HINT}"),
+                    format!(
+                        "these addresses are only reachable from containers on the same node; {DRIVER_HINT}"
+                    ),
                 );
             }
             options.insert(OPTION_LINK_LOCAL.to_owned(), local.join(","));
@@ -142,14 +147,14 @@ fn link_options(
     options
 }
 
-/// Six bytes. The lowest bit of the first one would make it the address of a group.
+/// Returns whether `text` is a unicast MAC address: six bytes with the multicast bit clear.
 fn is_mac(text: &str) -> bool {
     let byte = |part: &str| u8::from_str_radix(part, 16).ok().filter(|_| part.len() == 2);
     let bytes: Option<Vec<u8>> = text.split(':').map(byte).collect();
     matches!(bytes.as_deref(), Some([first, _, _, _, _, _]) if first.is_multiple_of(2))
 }
 
-/// The address in a text, if it is a link-local one.
+/// Parses a link-local IP address, returning `None` for any other input.
 pub fn link_local(text: &str) -> Option<IpAddr> {
     text.parse::<IpAddr>().ok().filter(|ip| match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
@@ -157,20 +162,21 @@ pub fn link_local(text: &str) -> Option<IpAddr> {
     })
 }
 
-/// Whether the container has a MAC address or a link-local address of the user's choice.
+/// Returns whether any attachment has a static MAC or link-local address.
 pub fn has_link_address(networks: &[NetworkAttachmentConfig]) -> bool {
     let mut options = networks.iter().flat_map(|network| network.driver_opts.keys());
     options.any(|name| name == OPTION_MAC || name == OPTION_LINK_LOCAL)
 }
 
-/// The names that `links` of other services give this one. Everybody in the network may use them.
+/// Returns the aliases that other services' `links` define for this service. They resolve for the whole
+/// network.
 fn linked_names<'a>(subject: &'a ServiceContext<'_>, network: &'a str) -> impl Iterator<Item = String> + 'a {
     let others = subject.project.everyone().filter(move |other| other.networks.contains_key(network));
     let links = others.flat_map(|other| &other.links).filter(|link| link.target == subject.key);
     links.filter_map(|link| link.alias.clone())
 }
 
-/// The published ports, and what the name of the service leads to.
+/// Builds the published ports and the endpoint mode.
 pub fn endpoint(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> EndpointSpec {
     let mode = subject.service.deploy.as_ref().and_then(|deploy| deploy.endpoint_mode);
     let mode = mode.map(|mode| match mode {
@@ -179,16 +185,13 @@ pub fn endpoint(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Endpoi
     });
     if !has_network(subject.service) {
         if !subject.service.ports.is_empty() {
-            notes.ignore(subject.path("ports"), "the container has no network of its own");
+            notes.ignore(subject.path("ports"), "ignored because the container has no network of its own");
         }
         return EndpointSpec { mode, ports: Vec::new() };
     }
     let own = || subject.service.networks.keys().filter_map(|key| subject.project.networks.get(key));
     if !subject.service.ports.is_empty() && own().next().is_some() && own().all(|network| network.internal) {
-        notes.ignore(
-            subject.path("ports"),
-            "all networks of the service are internal, so nobody reaches it from outside",
-        );
+        notes.ignore(subject.path("ports"), "ignored because all of the service's networks are internal");
         return EndpointSpec { mode, ports: Vec::new() };
     }
     let ports = subject.service.ports.iter().enumerate();
@@ -198,7 +201,7 @@ pub fn endpoint(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Endpoi
     let mode = mode.filter(|mode| {
         let is_possible = *mode != Resolves::RoundRobin || !is_meshed;
         if !is_possible {
-            let reason = "its published ports need a virtual address, so its name leads there, too";
+            let reason = "using vip instead, because ports published in ingress mode require a virtual IP";
             notes.ignore(subject.path("deploy.endpoint_mode"), reason);
         }
         is_possible
@@ -212,7 +215,7 @@ fn published(
     port: &Port,
     notes: &mut Diagnostics,
 ) -> Option<PortConfig> {
-    // Bridges have an option for the address of ports that name none.
+    // Ports without a host IP default to the network's `host_binding_ipv4` option.
     let networks = subject.service.networks.keys().filter_map(|key| subject.project.networks.get(key));
     let usual = networks.filter_map(|network| network.driver_opts.get(HOST_BINDING)).next();
     let given = Some(&port.host_ip).filter(|text| !text.is_empty()).or(usual).map_or("", String::as_str);
@@ -223,7 +226,7 @@ fn published(
             Err(_) => {
                 notes.refuse(
                     subject.path(&format!("ports[{index}].host_ip")),
-                    format!("{text:?} is no IP address"),
+                    format!("{text:?} is not a valid IP address"),
                 );
                 return None;
             }
@@ -237,7 +240,7 @@ fn published(
             Protocol::Sctp => Transport::Sctp,
         },
         target_port: port.target,
-        // One port serves all containers, so the first free one of a range is enough.
+        // All replicas share one published port, so only the first free port of a range is used.
         published_port: port.published.map_or(0, |range| range.first),
         last_port: port.published.filter(|range| range.last > range.first).map(|range| range.last),
         publish_mode: match port.mode.unwrap_or_default() {

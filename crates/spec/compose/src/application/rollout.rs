@@ -1,4 +1,4 @@
-//! How many tasks a service has, where they run, when they start again, and how they are replaced.
+//! Converts a service's mode, resources, placement, restart policy and update strategy.
 
 use super::container::nanos;
 use super::network::has_link_address;
@@ -17,14 +17,15 @@ use gantry_model::service::{
 };
 use std::time::Duration;
 
-/// The time before a container starts again. `docker compose` begins with a tenth of a second, and doubles it.
+/// Default restart delay. `docker compose` instead backs off exponentially from 100 ms.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-/// How long a new container is watched until the next one is replaced. One with a check is healthy before that.
+/// Default time to monitor a new task during an update. It is shorter with a health check, which has already
+/// passed by then.
 const MONITOR: Duration = Duration::from_secs(2);
 const MONITOR_HEALTHY: Duration = Duration::from_millis(500);
 
-/// Completes a specification.
+/// Applies the deployment settings to `spec`.
 pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut Diagnostics) {
     let deploy = subject.service.deploy.clone().unwrap_or_default();
     spec.labels.extend(http_ingress::labels(subject, notes));
@@ -59,7 +60,7 @@ pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut D
         .map(|logging| LogDriver { name: logging.driver.clone(), options: logging.options.clone() });
 }
 
-/// Gives the service Compose's lifecycle, unless its file asks for another one. Returns the one that applies.
+/// Sets the service's lifecycle, which defaults to Compose semantics, and returns it.
 fn lifecycle(
     subject: &ServiceContext<'_>,
     deploy: &Deploy,
@@ -68,7 +69,7 @@ fn lifecycle(
 ) -> Lifecycle {
     let writes = spec.task_template.writes_data();
     let is_asked = spec.labels.contains_key(LIFECYCLE_LABEL);
-    // A node of the previous release would not bring such a container back after a reboot.
+    // Nodes running the previous release would not restart a Compose-lifecycle container after a reboot.
     if subject.facts.is_upgrading && !is_asked {
         if writes {
             let reason = "until you run `gantry swarm finalize-upgrade`, an unhealthy container is replaced, and a failed update is rolled back even if it has written data";
@@ -90,7 +91,7 @@ fn lifecycle(
     }
     let action = deploy.update_config.as_ref().and_then(|update| update.failure_action);
     if writes && lifecycle.is_compose() && action == Some(OnFailure::Rollback) {
-        let reason = "the old version is not started on data that the new one may have written to. To allow that, set x-gantry.lifecycle to swarm";
+        let reason = "automatic rollback is disabled because the new version may have modified the data; set x-gantry.lifecycle to swarm to allow it";
         notes.ignore(subject.path("deploy.update_config.failure_action"), reason);
     }
     lifecycle
@@ -99,7 +100,7 @@ fn lifecycle(
 fn mode(subject: &ServiceContext<'_>, deploy: &Deploy, notes: &mut Diagnostics) -> ServiceMode {
     let count = subject.service.replicas();
     let replicas = u64::try_from(count).unwrap_or_else(|_| {
-        notes.refuse(subject.path("scale"), format!("{count} is no number of containers"));
+        notes.refuse(subject.path("scale"), format!("{count} is not a valid replica count"));
         0
     });
     match deploy.mode.unwrap_or_default() {
@@ -112,8 +113,8 @@ fn mode(subject: &ServiceContext<'_>, deploy: &Deploy, notes: &mut Diagnostics) 
     }
 }
 
-/// Whether two containers of the service may run at the same time. Two databases must not write to one folder, and a
-/// port of one host, a fixed address or a reserved GPU has one owner.
+/// Returns whether the old and new containers can run concurrently during an update. Writable volumes, host
+/// ports, static addresses and reserved GPUs require exclusive access.
 fn may_overlap(subject: &ServiceContext<'_>) -> bool {
     let service = subject.service;
     let writes = service
@@ -133,8 +134,7 @@ fn may_overlap(subject: &ServiceContext<'_>) -> bool {
     !reserves && !writes && !wished && !takes_port && !has_address && service.network_mode.is_none()
 }
 
-/// Without an order, the new container starts first wherever two may run at once. Without an action, the old version
-/// comes back when the new one fails.
+/// Builds an update config that defaults to `order` and to rolling back on failure.
 fn update(subject: &ServiceContext<'_>, given: Option<&Update>, order: UpdateOrder) -> UpdateConfig {
     let given = given.cloned().unwrap_or_default();
     let order = match given.order {
@@ -145,7 +145,7 @@ fn update(subject: &ServiceContext<'_>, given: Option<&Update>, order: UpdateOrd
     let action = match given.failure_action {
         Some(OnFailure::Pause) => FailureAction::Pause,
         Some(OnFailure::Continue) => FailureAction::Continue,
-        // The old job has done its work, and must not do it again.
+        // Rolling back a one-shot service would run the old version a second time.
         None if subject.ends() => FailureAction::Pause,
         Some(OnFailure::Rollback) | None => FailureAction::Rollback,
     };
@@ -162,7 +162,7 @@ fn update(subject: &ServiceContext<'_>, given: Option<&Update>, order: UpdateOrd
     }
 }
 
-/// `deploy.restart_policy` goes before `restart`. `usual` applies without both.
+/// Builds the restart policy from `deploy.restart_policy`, `restart` or `usual`, in that order of precedence.
 fn restart(
     subject: &ServiceContext<'_>,
     given: Option<&RestartPolicy>,
@@ -190,7 +190,7 @@ fn restart(
     }
 }
 
-/// Billionths of a processor. The file has a decimal fraction, so the nearest thousandth is meant.
+/// Converts CPUs to nano-CPUs, rounding to the nearest thousandth of a CPU to remove `f32` error.
 fn nano_cpus(cpus: f32) -> i64 {
     (f64::from(cpus) * 1000.0).round() as i64 * 1_000_000
 }
@@ -209,7 +209,8 @@ fn amounts(resource: &Resource) -> TaskResources {
     }
 }
 
-/// `deploy.resources` goes before the keys of single containers.
+/// Builds limits and reservations. `deploy.resources` takes precedence over service-level keys such as
+/// `mem_limit`.
 fn resources(subject: &ServiceContext<'_>, deploy: &Deploy, notes: &mut Diagnostics) -> ResourceRequirements {
     let reserved = deploy.resources.reservations.as_ref();
     let wished = reserved.map(amounts).unwrap_or_default().generic_resources;
@@ -226,7 +227,7 @@ fn resources(subject: &ServiceContext<'_>, deploy: &Deploy, notes: &mut Diagnost
             *amount = other.max(0);
         }
     };
-    // On one machine nobody can choose another node, and containers share the processors anyway.
+    // A CPU reservation only affects placement, so on a single node it could only leave tasks pending.
     if !subject.facts.has_other_nodes {
         reservations.nano_cpus = 0;
     }

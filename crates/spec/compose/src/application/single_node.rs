@@ -1,5 +1,5 @@
-//! On a single machine, `docker compose` starts every container whatever its scheduling rules say. This module
-//! relaxes the rules that would leave a task pending there, each with a warning.
+//! On a single machine, `docker compose` starts every container whatever its scheduling rules say. This
+//! module relaxes the rules that would leave a task pending there, each with a warning.
 
 use super::{Diagnostics, ServiceContext};
 use gantry_model::http_ingress::is_scaled;
@@ -7,25 +7,26 @@ use gantry_model::job::is_job;
 use gantry_model::service::{ServiceMode, ServiceSpec, TaskResources};
 use gantry_resources::constraint::Constraints;
 
-/// Adapts a complete spec. Does nothing in a cluster of several nodes.
+/// Relaxes the scheduling rules of a finished spec. Does nothing in a multi-node cluster.
 pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut Diagnostics) {
     if subject.facts.has_other_nodes {
         return;
     }
     relax_placement(subject, spec, notes);
-    // The job queue and the autoscaler calculate with reservations, and Compose has neither. The previous release
-    // rejects a task with only a soft limit.
+    // The job queue and the autoscaler rely on reservations and have no Compose equivalent. The previous
+    // release rejects a task that has only a soft limit.
     if !is_job(spec) && !is_scaled(spec) && !subject.facts.is_upgrading {
         relax_memory_reservation(subject, spec, notes);
     }
 }
 
-/// Rules that the machine satisfies are kept, so that a pinned service stays with its data when nodes join.
+/// Drops placement rules that the node cannot satisfy. The others are kept so that a pinned service stays
+/// with its data when nodes join.
 fn relax_placement(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut Diagnostics) {
     let placement = &mut spec.task_template.placement;
     if let Some(node) = &subject.facts.only_node {
         placement.constraints.retain(|text| {
-            // The manager reports a constraint that does not parse.
+            // Keep malformed constraints so that the manager reports them.
             let is_unmet =
                 Constraints::parse(std::slice::from_ref(text)).is_ok_and(|parsed| !parsed.met_by(node));
             if is_unmet {

@@ -1,4 +1,4 @@
-//! Each key of a service acts, is refused, or is told to have no effect.
+//! Checks that every service key takes effect, is rejected or produces a warning.
 
 use super::{Application, Facts, HostFile, Image, application, service_name};
 use crate::schema::SERVICE_KEYS;
@@ -7,14 +7,14 @@ use gantry_model::node::{Node, NodeRole};
 use gantry_model::service::{LIFECYCLE_LABEL, PublishMode, RestartCondition, UpdateOrder};
 use std::collections::BTreeSet;
 
-/// What becomes of a key.
+/// Expected handling of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
-    /// The cluster gets another specification.
+    /// The key changes the generated specs.
     Acts,
-    /// The user is told that it has no effect.
+    /// The key is ignored with a warning.
     Told,
-    /// It says something about the files, or about what the client does.
+    /// The key only affects loading or client behavior.
     Client,
 }
 use Verdict::{Acts, Client, Told};
@@ -130,7 +130,7 @@ impl Host for Memory {
     }
 }
 
-/// The application with a service `web` that has these lines.
+/// Converts a project whose `web` service has the given settings.
 fn made(web: &str, facts: &Facts) -> Result<Application, String> {
     let image = if web.contains("image:") || web.contains("provider:") { "" } else { "image: web, " };
     let text = format!(
@@ -171,7 +171,7 @@ fn a_service_says_its_host_names_in_a_key_of_its_own() {
     assert_eq!(labels.get("gantry.function.timeout").map(String::as_str), Some("5s"));
     let schedule = "0 8 1,2 * * for 1h: 4;0 9 * * * for 1h: 5";
     assert_eq!(labels.get("gantry.scale.schedule").map(String::as_str), Some(schedule));
-    assert!(made("x-gantry: a.example").unwrap_err().contains("it must be a map"));
+    assert!(made("x-gantry: a.example").unwrap_err().contains("expected a map"));
     assert!(made("x-gantry: {host: {a: b}}").unwrap_err().contains("x-gantry.host"));
     assert!(made("x-gantry: {shedule: daily}").unwrap_err().contains("x-gantry.shedule"));
     assert!(made("x-gantry: {job: {retries: many}}").unwrap_err().contains("gantry.job.retries"));
@@ -291,7 +291,9 @@ fn what_other_nodes_lack_is_said_before() {
     }
     let everywhere =
         made("deploy: {mode: global}, volumes: ['/srv/data:/d']", &facts).expect("an application");
-    assert!(everywhere.ignored.iter().any(|remark| remark.text.contains("needs /srv/data")));
+    assert!(
+        everywhere.ignored.iter().any(|remark| remark.text.contains("/srv/data will be an empty directory"))
+    );
     let told = |node: &str| {
         let facts = Facts { this_node: vec![node.to_owned()], ..facts.clone() };
         made(pinned, &facts)
@@ -368,7 +370,7 @@ fn a_new_content_is_a_new_secret() {
     let first = names(b"one");
     assert!(first.starts_with("shop_s-") && first == names(b"one") && first != names(b"two"), "{first}");
     let missing = made("secrets: [s]", &Facts::default()).expect_err("a refusal");
-    assert!(missing.ends_with(": secrets.s: /secret can't be read"), "{missing}");
+    assert!(missing.ends_with(": secrets.s: /secret cannot be read"), "{missing}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Services cannot wait for each other in a circle.
+//! Detects `depends_on` cycles.
 
 use super::fault;
 use crate::error::{Cause, Fault};
@@ -6,7 +6,8 @@ use crate::model::Project;
 use crate::tree::Node;
 use std::collections::BTreeMap;
 
-/// Takes away services that wait for nobody, until none is left, or only circles and what depends on them.
+/// Reports a dependency cycle using Kahn's algorithm, which leaves only cycles and their dependents
+/// unprocessed.
 pub fn check(project: &Project, tree: &Node) -> Result<(), Fault> {
     let active = |name: &&String| project.services.contains_key(*name);
     let mut waiting: BTreeMap<&String, usize> = BTreeMap::new();
@@ -29,7 +30,7 @@ pub fn check(project: &Project, tree: &Node) -> Result<(), Fault> {
         }
     }
     let Some((first, _)) = waiting.first_key_value() else { return Ok(()) };
-    // Each service that is left waits for another one that is left, so this way meets itself.
+    // Every remaining service depends on another remaining one, so this walk must reach a cycle.
     let mut way = vec![*first];
     loop {
         let last = way[way.len() - 1];

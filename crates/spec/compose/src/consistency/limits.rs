@@ -1,4 +1,4 @@
-//! Limits that a service gives twice, under old and new keys, must agree.
+//! Checks that service-level limits agree with their `deploy` equivalents.
 
 use super::Check;
 use crate::error::{Cause, Contradiction, Fault};

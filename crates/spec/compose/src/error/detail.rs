@@ -2,18 +2,18 @@
 
 use super::Limit;
 
-/// Why a template has no value.
+/// Error from variable interpolation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
-    /// `${` that does not begin a variable.
-    #[error("{0:?} is not a variable; write $$ for a dollar sign")]
+    /// `${` is not followed by a valid variable expression.
+    #[error("invalid interpolation {0:?}; write $$ for a literal dollar sign")]
     Syntax(String),
-    /// `${A?}` or `${A:?}`, and the variable has no value.
+    /// A required variable (`${A?}` or `${A:?}`) has no value.
     #[error("the variable {name} is required{}{reason}", if reason.is_empty() { "" } else { ": " })]
     Required {
         /// The variable's name.
         name: String,
-        /// The message behind the question mark.
+        /// The custom message after the question mark.
         reason: String,
     },
     /// The value would be too large, or is nested too deeply.
@@ -21,20 +21,20 @@ pub enum TemplateError {
     Limit(#[from] Limit),
 }
 
-/// What is wrong with a line of an environment file.
+/// Error in a line of an environment file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidEnvLine {
-    /// This name contains a space.
-    #[error("the name {0:?} has a space")]
+    /// A variable name contains a space.
+    #[error("variable name {0:?} contains a space")]
     SpaceInName(String),
-    /// A name contains this character.
-    #[error("{0:?} cannot be in a variable's name")]
+    /// A variable name contains an invalid character.
+    #[error("invalid character {0:?} in variable name")]
     CharacterInName(char),
-    /// This name in a file of the `raw` format is empty or contains whitespace.
-    #[error("{0:?} cannot be a variable's name")]
+    /// A variable name in a `raw` file is empty or contains whitespace.
+    #[error("invalid variable name {0:?}")]
     RawName(String),
     /// A quoted value has no closing quote.
-    #[error("a quote is not closed")]
+    #[error("unterminated quoted value")]
     UnclosedQuote,
     /// The variables in a value cannot be interpolated.
     #[error(transparent)]
@@ -44,59 +44,59 @@ pub enum InvalidEnvLine {
     Limit(#[from] Limit),
 }
 
-/// What is wrong with the short form of a port.
+/// Error in the short syntax of a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidPort {
-    /// Another word behind the slash.
-    #[error("has a protocol other than tcp, udp and sctp")]
+    /// The protocol suffix is unknown.
+    #[error("has an invalid protocol: expected tcp, udp or sctp")]
     Protocol,
-    /// The host's address.
+    /// The host IP address is invalid.
     #[error("has an invalid IP address")]
     Address,
-    /// The last number.
+    /// The container port is missing or invalid.
     #[error("has no valid container port")]
     Target,
-    /// The number before the last one.
+    /// The host port is invalid.
     #[error("has no valid host port")]
     Published,
-    /// Two ranges that cannot be matched.
+    /// The host and container port ranges differ in length.
     #[error("has ranges of different lengths")]
     Lengths,
 }
 
-/// What is wrong with the short form of a mount.
+/// Error in the short syntax of a mount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidMount {
-    /// No text at all.
+    /// The string is empty.
     #[error("is empty")]
     Empty,
-    /// Nothing between two colons.
-    #[error("has nothing between two colons")]
+    /// A colon-separated section is empty.
+    #[error("has an empty section between colons")]
     Part,
-    /// More than source, target and options.
+    /// There are more sections than source, target and options.
     #[error("has too many colons")]
     Colons,
 }
 
-/// Keys whose values do not fit each other.
+/// A conflict between two settings.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Contradiction {
-    /// An old key and a new one say different things.
-    #[error("the value differs from that of {0}")]
+    /// A service-level key disagrees with its `deploy` equivalent.
+    #[error("conflicts with the value of {0}")]
     Differs(&'static str),
-    /// A container name for several containers.
-    #[error("only one container can have this name, but the service has several")]
+    /// `container_name` is set on a service with multiple replicas.
+    #[error("cannot be set on a service with more than one replica")]
     Several,
-    /// Two services with one container name.
+    /// Two services have the same `container_name`.
     #[error("the service {0} has the same container name")]
     ContainerName(String),
-    /// An image that is needed for a build, of a service that has none.
-    #[error("the service {0} is not built")]
+    /// An additional build context refers to a service without a `build` section.
+    #[error("the service {0} has no build section")]
     NotBuilt(String),
-    /// An image that would not run.
-    #[error("the service's platform {0} is not among those of its build")]
+    /// The service's `platform` is missing from `build.platforms`.
+    #[error("must include the service's platform {0}")]
     Platform(String),
-    /// Two mounts in one place.
+    /// Two mounts have the same target.
     #[error("{target} is already mounted by {other}")]
     Mounted {
         /// The path in the container.

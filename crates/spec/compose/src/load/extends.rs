@@ -1,4 +1,4 @@
-//! `extends`: a service that is merged over another one, from the same file or from another.
+//! Implements `extends`, which merges a service over a base service from the same or another file.
 
 use super::{Group, Loader};
 use crate::error::{Cause, Fault, Limit, Within};
@@ -14,17 +14,17 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// A chain may have so many services.
+/// Maximum number of services in an `extends` chain.
 const MAX_CHAIN_LEN: usize = 100;
 
-/// Files that services extend, read once for each group.
+/// Resolver for `extends` that caches the referenced files.
 pub struct Bases<'a> {
     loader: &'a Loader<'a>,
     group: &'a Group<'a>,
     files: RefCell<HashMap<String, Rc<RefCell<Services>>>>,
 }
 
-/// The services of one file, on their way from `extends` to the whole.
+/// Services of one file, updated in place as their `extends` keys are resolved.
 struct Services {
     path: String,
     all: BTreeMap<Arc<str>, Node>,
@@ -33,7 +33,7 @@ struct Services {
 
 type Base = (Rc<RefCell<Services>>, Arc<str>);
 
-/// The services whose bases are being worked out, with their files.
+/// Stack of `(file, service)` pairs being resolved, used to detect cycles.
 type Chain = Vec<(String, Arc<str>)>;
 
 impl<'a> Bases<'a> {
@@ -41,7 +41,7 @@ impl<'a> Bases<'a> {
         Bases { loader, group, files: RefCell::default() }
     }
 
-    /// Replaces `extends` in all services of a document.
+    /// Resolves `extends` for all services in a document.
     pub fn extend(&self, document: &mut Document, path: &str) -> Result<(), Fault> {
         let Some(services) = document.root.get_mut("services").and_then(Node::map_mut) else { return Ok(()) };
         let names: Vec<Arc<str>> = services
@@ -64,7 +64,7 @@ impl<'a> Bases<'a> {
         Ok(())
     }
 
-    /// A service with everything that it extends.
+    /// Returns a service merged with all of its bases.
     fn whole(
         &self,
         services: &Rc<RefCell<Services>>,
@@ -105,7 +105,7 @@ impl<'a> Bases<'a> {
         Ok(merged)
     }
 
-    /// The file and the name of the service that is extended.
+    /// Looks up the file and name of the base service.
     fn base(&self, services: &Rc<RefCell<Services>>, extends: &Node) -> Result<Base, Fault> {
         let service = extends.get("service").unwrap_or(extends);
         let Value::Text(name) = &service.value else {
@@ -123,7 +123,7 @@ impl<'a> Bases<'a> {
         Ok((services, name.clone()))
     }
 
-    /// Reads a file of which services are extended. Its paths become relative to the group's folder.
+    /// Loads a file referenced by `extends` and rebases its paths onto the group's directory.
     fn file(&self, file: &str, extends: &Node) -> Result<Rc<RefCell<Services>>, Fault> {
         let path = local(self.loader.host, self.group.dir, file).map_err(|cause| extends.fault(cause))?;
         if let Some(known) = self.files.borrow().get(&path) {

@@ -1,4 +1,4 @@
-//! `include`: whole projects that become part of this one.
+//! Implements `include`, which imports other projects into this one.
 
 use super::{Group, Loader};
 use crate::dotenv::Variables;
@@ -10,13 +10,13 @@ use crate::resolve::{self, Base};
 use crate::tree::{Map, Node, Value};
 use crate::yaml::Document;
 
-/// Files may include each other so many times in a row.
+/// Maximum nesting depth of includes.
 const MAX_DEPTH: usize = 30;
 
 const SECTIONS: [&str; 6] = ["services", "volumes", "networks", "secrets", "configs", "models"];
 
 impl Loader<'_> {
-    /// Adds what the file includes, and removes the key.
+    /// Imports the included projects into `root` and removes the `include` key.
     pub fn include(&self, root: &mut Node, file: &str, group: &Group) -> Result<(), Fault> {
         let Some(include) = root.map_mut().and_then(|map| map.remove("include")) else { return Ok(()) };
         let wrong = || {
@@ -38,7 +38,7 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// Reads the files of one item of the list.
+    /// Reads the Compose and environment files of one `include` entry.
     fn open(&self, item: &Node, group: &Group) -> Result<IncludeEntry, Fault> {
         let files = texts(item.get("path").unwrap_or(item)).map(|file| local(self.host, group.dir, file));
         let files: Vec<String> = files.collect::<Result<_, _>>().map_err(|cause| item.fault(cause))?;
@@ -64,7 +64,7 @@ impl Loader<'_> {
         Ok(IncludeEntry { documents: documents.collect::<Result<_, _>>()?, dir, variables })
     }
 
-    /// Loads what was read. Its paths become relative to the group's folder.
+    /// Loads an included project and rebases its paths onto the group's directory.
     fn included(&self, included: IncludeEntry, group: &Group) -> Result<Node, Fault> {
         let IncludeEntry { documents, dir, variables } = included;
         let inner = Group { dir: &dir, variables: &variables, includers: group.includers };
@@ -89,7 +89,7 @@ impl Loader<'_> {
     }
 }
 
-/// The files of one item, and what their paths and variables mean.
+/// Parsed files, project directory and variables of one `include` entry.
 struct IncludeEntry {
     documents: Vec<(String, Vec<Document>)>,
     dir: String,
@@ -101,7 +101,7 @@ fn texts(node: &Node) -> impl Iterator<Item = &str> {
     list.iter().filter_map(Node::text)
 }
 
-/// Adds resources. One that exists with another value is an error.
+/// Moves the resources of `source` into `target`, failing on conflicting definitions.
 fn import(mut source: Node, target: &mut Node) -> Result<(), Fault> {
     for section in SECTIONS {
         let Some(from) = source.get_mut(section) else { continue };

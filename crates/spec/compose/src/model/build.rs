@@ -1,4 +1,4 @@
-//! How the image of a service is built.
+//! The `build` section of a service.
 
 use crate::error::Fault;
 use crate::model::field::{Field, record};
@@ -10,60 +10,60 @@ use crate::tree::Node;
 use std::collections::BTreeMap;
 
 record! {
-    /// A build.
+    /// Image build settings.
     Build {
-        /// The folder or the address of the files.
+        /// Path or URL of the build context.
         context: String = "context",
-        /// The Dockerfile in the context.
+        /// Path of the Dockerfile, relative to the context.
         dockerfile: String = "dockerfile",
-        /// The Dockerfile itself.
+        /// Inline Dockerfile contents.
         dockerfile_inline: String = "dockerfile_inline",
-        /// Rights beyond the usual ones, such as `network.host`.
+        /// Extra privileges granted to the build, such as `network.host`.
         entitlements: Vec<String> = "entitlements",
-        /// Arguments of the Dockerfile.
+        /// Build arguments (`ARG` values).
         args: BTreeMap<String, Option<String>> = "args",
-        /// Which provenance is attested: `true`, `mode=max`…
+        /// Provenance attestation setting, such as `true` or `mode=max`.
         provenance: String = "provenance",
-        /// Whether the image's contents are listed.
+        /// SBOM attestation setting.
         sbom: String = "sbom",
         /// SSH agents and keys that steps may use.
         ssh: Ssh = "ssh",
         /// Labels of the image.
         labels: BTreeMap<String, String> = "labels",
-        /// Caches that are read.
+        /// External cache sources.
         cache_from: Vec<String> = "cache_from",
-        /// Caches that are written.
+        /// Cache export destinations.
         cache_to: Vec<String> = "cache_to",
-        /// Whether no cache is used.
+        /// Whether to disable the build cache.
         no_cache: bool = "no_cache",
-        /// More contexts by name.
+        /// Additional named build contexts.
         additional_contexts: BTreeMap<String, String> = "additional_contexts",
-        /// Whether base images are pulled again.
+        /// Whether to always pull base images.
         pull: bool = "pull",
-        /// Names with fixed addresses.
+        /// Additional `/etc/hosts` entries during the build.
         extra_hosts: Hosts = "extra_hosts",
-        /// The kind of isolation (Windows).
+        /// Isolation technology (Windows only).
         isolation: String = "isolation",
-        /// The network of the steps.
+        /// Network mode of `RUN` instructions.
         network: String = "network",
-        /// The stage that is built.
+        /// Target build stage.
         target: String = "target",
         /// Secrets that steps may read.
         secrets: Vec<FileMount> = "secrets",
         /// The size of `/dev/shm`.
         shm_size: Size = "shm_size",
-        /// More names for the image.
+        /// Additional image tags.
         tags: Vec<String> = "tags",
-        /// Limits of the steps' processes.
+        /// Resource limits of build containers.
         ulimits: BTreeMap<String, Ulimit> = "ulimits",
         /// Platforms for which the image is built.
         platforms: Vec<String> = "platforms",
-        /// Whether steps have all privileges.
+        /// Whether to build with elevated privileges.
         privileged: bool = "privileged",
     }
 }
 
-/// SSH agents and keys by id. Without a path, it is the agent of the client.
+/// SSH socket or key paths by ID. `None` selects the client's SSH agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ssh(pub BTreeMap<String, Option<String>>);
 

@@ -1,4 +1,4 @@
-//! How a service runs in a cluster, and what resources it gets.
+//! The `deploy` section of a service: replicas, placement, updates and resources.
 
 use crate::error::Fault;
 use crate::model::field::{Field, record, wrong};
@@ -9,175 +9,175 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 string_enum! {
-    /// How many tasks there are.
+    /// Replication mode of a service.
     DeployMode {
-        /// A number that users choose.
+        /// A fixed number of replicas.
         Replicated = "replicated",
-        /// One on each node.
+        /// One task per node.
         Global = "global",
-        /// A number of tasks that run to their end.
+        /// A fixed number of tasks that run to completion.
         ReplicatedJob = "replicated-job",
-        /// One task on each node that runs to its end.
+        /// One task per node that runs to completion.
         GlobalJob = "global-job",
     }
 }
 
 string_enum! {
-    /// What the name of a service leads to.
+    /// Service discovery mode.
     EndpointMode {
-        /// An address that distributes connections.
+        /// The service name resolves to a load-balanced virtual IP.
         Vip = "vip",
-        /// The addresses of its tasks.
+        /// The service name resolves to the task addresses (DNS round robin).
         Dnsrr = "dnsrr",
     }
 }
 
 string_enum! {
-    /// What follows a failed update.
+    /// Action to take when an update fails.
     FailureAction {
-        /// The update stops.
+        /// Pause the update.
         Pause = "pause",
-        /// It goes on.
+        /// Continue with the remaining tasks.
         Continue = "continue",
-        /// The former version comes back.
+        /// Roll back to the previous spec.
         Rollback = "rollback",
     }
 }
 
 string_enum! {
-    /// Which task comes first in an update.
+    /// Order of operations when replacing a task.
     Order {
-        /// The old one stops first.
+        /// Stop the old task before starting the new one.
         StopFirst = "stop-first",
-        /// The new one starts first.
+        /// Start the new task before stopping the old one.
         StartFirst = "start-first",
     }
 }
 
 string_enum! {
-    /// After which end a task starts again.
+    /// Condition under which a task is restarted.
     RestartCondition {
-        /// After any.
+        /// Restart regardless of the exit status.
         Any = "any",
-        /// After a failure.
+        /// Restart only after a failure.
         OnFailure = "on-failure",
-        /// Never.
+        /// Never restart.
         None = "none",
-        /// After any; a word of `restart` that Docker takes here, too.
+        /// Same as `any`. Docker also accepts this `restart` keyword here.
         Always = "always",
-        /// After any, unless a user stopped it.
+        /// Restart unless stopped by a user.
         UnlessStopped = "unless-stopped",
     }
 }
 
 record! {
-    /// The deployment of a service.
+    /// Deployment settings of a service.
     Deploy {
-        /// How many tasks there are.
+        /// Replication mode.
         mode: Option<DeployMode> = "mode",
         /// The number of tasks.
         replicas: Option<i64> = "replicas",
         /// Labels of the service, not of its containers.
         labels: BTreeMap<String, String> = "labels",
-        /// How it is updated.
+        /// Rolling update settings.
         update_config: Option<Update> = "update_config",
-        /// How an update is taken back.
+        /// Rollback settings.
         rollback_config: Option<Update> = "rollback_config",
         /// Limits and reservations.
         resources: Resources = "resources",
-        /// When tasks start again.
+        /// Task restart policy.
         restart_policy: Option<RestartPolicy> = "restart_policy",
-        /// On which nodes it runs.
+        /// Placement constraints and preferences.
         placement: Placement = "placement",
-        /// What its name leads to.
+        /// Service discovery mode.
         endpoint_mode: Option<EndpointMode> = "endpoint_mode",
     }
 }
 
 record! {
-    /// The course of an update.
+    /// Settings for a rolling update or rollback.
     Update {
-        /// So many tasks change at the same time; 0 is all.
+        /// Number of tasks to update at once, or 0 for all.
         parallelism: Option<u64> = "parallelism",
-        /// The time between two groups.
+        /// Delay between batches.
         delay: Duration = "delay",
-        /// What follows a failure.
+        /// Action to take if the update fails.
         failure_action: Option<FailureAction> = "failure_action",
-        /// The time in which a new task can fail.
+        /// Time to monitor each new task for failure.
         monitor: Duration = "monitor",
-        /// The part of failed tasks that is no failure yet.
+        /// Tolerated fraction of failed tasks.
         max_failure_ratio: f32 = "max_failure_ratio",
-        /// Which task comes first.
+        /// Whether the old task stops before or after the new one starts.
         order: Option<Order> = "order",
     }
 }
 
 record! {
-    /// Resources of each task.
+    /// Per-task resource requirements.
     Resources {
-        /// The most that it may use.
+        /// Maximum resources that a task may use.
         limits: Option<Resource> = "limits",
-        /// What a node must have for it.
+        /// Resources that must be available on a node to schedule the task.
         reservations: Option<Resource> = "reservations",
     }
 }
 
 record! {
-    /// An amount of resources.
+    /// Resource quantities of a limit or reservation.
     Resource {
-        /// Processors; 0.5 is half of one.
+        /// Number of CPUs, which can be fractional.
         cpus: f32 = "cpus",
-        /// Memory.
+        /// Memory in bytes.
         memory: Size = "memory",
-        /// Processes.
+        /// Maximum number of processes.
         pids: i64 = "pids",
-        /// Devices by what they can do.
+        /// Devices requested by capability.
         devices: Vec<DeviceRequest> = "devices",
-        /// Resources that nodes announce.
+        /// User-defined resources that nodes advertise.
         generic_resources: Vec<GenericResource> = "generic_resources",
     }
 }
 
 record! {
-    /// A resource that nodes announce.
+    /// Request for a user-defined node resource.
     GenericResource {
-        /// Its kind and number.
+        /// Kind and quantity of the resource.
         discrete_resource_spec: Option<Discrete> = "discrete_resource_spec",
     }
 }
 
 record! {
-    /// A number of resources of one kind.
+    /// A quantity of a countable resource.
     Discrete {
         /// The kind, such as `SSD`.
         kind: String = "kind",
-        /// The number.
+        /// Number of units.
         value: i64 = "value",
     }
 }
 
 record! {
-    /// Devices by what they can do, such as graphics processors.
+    /// Request for devices, such as GPUs, by capability.
     DeviceRequest {
-        /// What they can do: `gpu`, `tpu`, `compute`.
+        /// Required capabilities, such as `gpu`, `tpu` or `compute`.
         capabilities: Vec<String> = "capabilities",
         /// The driver, such as `nvidia`.
         driver: String = "driver",
-        /// How many.
+        /// Number of devices. Mutually exclusive with `device_ids`.
         count: DeviceCount = "count",
-        /// Which ones.
+        /// IDs of specific devices.
         device_ids: Vec<String> = "device_ids",
         /// The driver's options.
         options: BTreeMap<String, String> = "options",
     }
 }
 
-/// How many devices.
+/// Number of devices to request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeviceCount {
-    /// All that there are.
+    /// All available devices.
     All,
-    /// So many.
+    /// A specific number of devices.
     Some(i64),
 }
 
@@ -211,33 +211,33 @@ impl Field for DeviceCount {
 }
 
 record! {
-    /// When tasks start again.
+    /// Task restart policy.
     RestartPolicy {
-        /// After which end.
+        /// Condition that triggers a restart.
         condition: Option<RestartCondition> = "condition",
-        /// The time before a new start.
+        /// Delay between restart attempts.
         delay: Option<Duration> = "delay",
-        /// So many starts; 0 has no limit.
+        /// Maximum number of restart attempts, or 0 for unlimited.
         max_attempts: Option<u64> = "max_attempts",
-        /// A task that runs for so long has started well.
+        /// Time that a task must run for a restart to count as successful.
         window: Option<Duration> = "window",
     }
 }
 
 record! {
-    /// On which nodes a service runs.
+    /// Rules for scheduling tasks onto nodes.
     Placement {
-        /// Conditions such as `node.role == manager`.
+        /// Constraint expressions, such as `node.role == manager`.
         constraints: Vec<String> = "constraints",
-        /// How tasks are distributed.
+        /// Preferences for spreading tasks across nodes.
         preferences: Vec<Preference> = "preferences",
-        /// The most tasks on one node; 0 has no limit.
+        /// Maximum number of tasks per node, or 0 for unlimited.
         max_replicas_per_node: u64 = "max_replicas_per_node",
     }
 }
 
 record! {
-    /// A wish for the distribution of tasks.
+    /// A best-effort placement preference.
     Preference {
         /// The label over whose values tasks are spread.
         spread: String = "spread",

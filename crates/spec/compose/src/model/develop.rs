@@ -1,49 +1,49 @@
-//! What happens to a running service when its sources change.
+//! The `develop` section of a service, which configures watch mode.
 
 use crate::model::field::record;
 use crate::model::process::Hook;
 use crate::model::text::string_enum;
 
 string_enum! {
-    /// What a change does.
+    /// Action to take when watched files change.
     Action {
-        /// Builds the image again.
+        /// Rebuilds the image.
         Rebuild = "rebuild",
-        /// Copies the files.
+        /// Copies the changed files into the container.
         Sync = "sync",
         /// Restarts the container.
         Restart = "restart",
         /// Copies the files and restarts the container.
         SyncRestart = "sync+restart",
-        /// Copies the files and runs a program.
+        /// Copies the files and runs a command in the container.
         SyncExec = "sync+exec",
     }
 }
 
 record! {
-    /// The rules for changes.
+    /// Development settings of a service.
     Develop {
-        /// The rules, in their order.
+        /// Watch rules, in file order.
         watch: Vec<Watch> = "watch",
     }
 }
 
 record! {
-    /// A rule for the changes below one path.
+    /// A watch rule for one path.
     Watch {
-        /// The file or folder that is watched.
+        /// File or directory to watch.
         path: String = "path",
-        /// What a change does.
+        /// Action to take on a change.
         action: Action = "action",
-        /// Where files are copied to in the container.
+        /// Sync destination in the container.
         target: String = "target",
-        /// The program that runs after a copy.
+        /// Command to run after a sync.
         exec: Hook = "exec",
-        /// Patterns of files that count; all if empty.
+        /// Patterns of files to watch. Empty matches all files.
         include: Vec<String> = "include",
-        /// Patterns of files that do not count.
+        /// Patterns of files to ignore.
         ignore: Vec<String> = "ignore",
-        /// Whether all files are copied at the start.
+        /// Whether to sync all files when watching starts.
         initial_sync: bool = "initial_sync",
     }
 }

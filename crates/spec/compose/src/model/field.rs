@@ -1,4 +1,4 @@
-//! A field is a value of the model that can be read from a tree and printed again.
+//! The [`Field`] trait, which deserializes model values from a tree and serializes them for output.
 
 use crate::error::{Cause, Fault, Within};
 use crate::output::{Format, Output};
@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub trait Field: Sized {
-    /// Whether an empty text is as good as nothing.
+    /// Whether an empty string is treated as unset.
     const EMPTY_IS_NONE: bool = false;
 
     fn read(node: &Node) -> Result<Self, Fault>;
     fn show(&self, format: Format) -> Output;
-    /// Whether the value is left out of the document.
+    /// Returns whether the value is omitted from the output.
     fn omits(&self, format: Format) -> bool;
 }
 
-/// An error about a value of the wrong type.
+/// Creates a type mismatch error.
 pub fn wrong(node: &Node, expected: &str) -> Fault {
     let found = match &node.value {
         Value::Text(text) => format!("{text:?}"),
@@ -25,7 +25,7 @@ pub fn wrong(node: &Node, expected: &str) -> Fault {
     node.fault(Cause::Type { expected: expected.to_owned(), found })
 }
 
-/// Reads the value under a key. `null` is as good as nothing.
+/// Reads the value of `key`, using the default if it is missing or `null`.
 pub fn get<T: Field + Default>(map: &Map, key: &str) -> Result<T, Fault> {
     match map.get(key) {
         Some(node) if !node.is_null() => T::read(node).within(key),
@@ -33,7 +33,7 @@ pub fn get<T: Field + Default>(map: &Map, key: &str) -> Result<T, Fault> {
     }
 }
 
-/// The keys of users and tools, which begin with `x-`. They are kept as they were.
+/// Extension fields (`x-*`), preserved verbatim.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Extensions(pub(crate) BTreeMap<String, Node>);
 
@@ -48,30 +48,30 @@ impl Extensions {
         self.0.iter().map(|(key, node)| (key.clone(), Output::from(node)))
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no extension fields.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Their names.
+    /// Returns the field names, including the `x-` prefix.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
 
-    /// An extension as JSON.
+    /// Returns an extension field as compact JSON, or `None` if it is not set.
     pub fn json(&self, key: &str) -> Option<String> {
         self.0.get(key).map(|node| crate::output::json::compact(&Output::from(node)))
     }
 }
 
-/// Defines a struct that is a map in the file. Each field has its key; the order is that of Docker's output.
+/// Defines a struct that corresponds to a YAML map. Fields must be declared in Docker's output order.
 macro_rules! record {
     ($(#[$meta:meta])* $name:ident { $($(#[$doc:meta])* $field:ident: $type:ty = $key:literal,)* }) => {
         $(#[$meta])*
         #[derive(Debug, Clone, Default, PartialEq)]
         pub struct $name {
             $($(#[$doc])* pub $field: $type,)*
-            /// Keys that begin with `x-`.
+            /// Extension fields (`x-*`).
             pub extensions: $crate::model::field::Extensions,
         }
 
@@ -95,7 +95,7 @@ macro_rules! record {
                 $crate::output::Output::Map(entries)
             }
 
-            /// Docker's JSON has empty maps in some places, its YAML has none.
+            /// Docker omits empty maps from YAML but keeps some of them in JSON.
             fn omits(&self, format: $crate::output::Format) -> bool {
                 format == $crate::output::Format::Yaml
                     $(&& self.$field.omits(format))*
@@ -172,7 +172,7 @@ impl<T: Field + Default> Field for BTreeMap<String, T> {
 impl Field for String {
     fn read(node: &Node) -> Result<Self, Fault> {
         match &node.value {
-            Value::List(_) | Value::Map(_) => Err(wrong(node, "text")),
+            Value::List(_) | Value::Map(_) => Err(wrong(node, "a string")),
             value => Ok(value.to_string()),
         }
     }
@@ -205,7 +205,7 @@ impl Field for bool {
     }
 }
 
-/// A whole number, also as text or as a float without a fraction.
+/// Reads an integer from an integer, a string or a float (which is truncated).
 fn whole(node: &Node) -> Option<i64> {
     match &node.value {
         Value::Int(value) => Some(*value),
@@ -219,7 +219,7 @@ macro_rules! number {
     ($($type:ty),*) => {$(
         impl Field for $type {
             fn read(node: &Node) -> Result<Self, Fault> {
-                let value = whole(node).ok_or_else(|| wrong(node, "a whole number"))?;
+                let value = whole(node).ok_or_else(|| wrong(node, "an integer"))?;
                 let (least, most) = (<$type>::MIN.try_into(), <$type>::MAX.try_into());
                 let range = (least.unwrap_or(i64::MIN), most.unwrap_or(i64::MAX));
                 let outside = || node.fault(Cause::Range { value, least: range.0, most: range.1 });
@@ -273,7 +273,7 @@ impl Field for Duration {
     }
 }
 
-/// A value that Docker knows and never prints.
+/// Wrapper for a value that Docker Compose accepts but omits from its output.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Unprinted<T>(pub T);
 

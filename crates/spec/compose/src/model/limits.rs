@@ -7,14 +7,14 @@ use crate::output::{Format, Output};
 use crate::tree::{Node, Value};
 use std::collections::BTreeMap;
 
-/// A limit of a process, such as the number of its open files.
+/// A process resource limit, such as the number of open files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Ulimit {
-    /// The limit that holds.
+    /// Soft limit, which the kernel enforces.
     pub soft: i64,
-    /// The most to which the process may raise it.
+    /// Hard limit, up to which the process can raise the soft limit.
     pub hard: i64,
-    /// Whether the file gives one number for both.
+    /// Whether both limits were written as a single number.
     single: bool,
 }
 
@@ -41,7 +41,7 @@ impl Field for Ulimit {
     }
 }
 
-/// Names and their fixed addresses.
+/// Additional `/etc/hosts` entries, as addresses by hostname.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hosts(pub BTreeMap<String, Vec<String>>);
 
@@ -50,7 +50,7 @@ impl Field for Hosts {
         let mut hosts: BTreeMap<String, Vec<String>> = BTreeMap::new();
         let mut add = |at: &Node, name: &str, address: &str| {
             if name.is_empty() || name.contains([':', '=']) {
-                return Err(at.fault(Cause::form("a host name", name)));
+                return Err(at.fault(Cause::form("a hostname", name)));
             }
             let bare = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
             let addresses = hosts.entry(name.to_owned()).or_default();
@@ -97,54 +97,54 @@ impl Field for Hosts {
 }
 
 record! {
-    /// A device of the host in a container.
+    /// A host device mapped into a container.
     Device {
-        /// The device on the host.
+        /// Device path on the host.
         source: String = "source",
-        /// Its path in the container.
+        /// Device path in the container.
         target: String = "target",
-        /// What the container may do: `r`, `w`, `m`.
+        /// cgroup permissions: any of `r` (read), `w` (write) and `m` (mknod).
         permissions: String = "permissions",
     }
 }
 
 record! {
-    /// Limits for disks.
+    /// Block I/O limits.
     Blkio {
-        /// The weight against other containers, from 10 to 1000.
+        /// Relative I/O weight, from 10 to 1000.
         weight: u16 = "weight",
-        /// Weights for single disks.
+        /// Per-device weights.
         weight_device: Vec<WeightDevice> = "weight_device",
-        /// The most bytes that are read in a second.
+        /// Read limits in bytes per second.
         device_read_bps: Vec<Throttle> = "device_read_bps",
-        /// The most reads in a second.
+        /// Read limits in operations per second.
         device_read_iops: Vec<Throttle> = "device_read_iops",
-        /// The most bytes that are written in a second.
+        /// Write limits in bytes per second.
         device_write_bps: Vec<Throttle> = "device_write_bps",
-        /// The most writes in a second.
+        /// Write limits in operations per second.
         device_write_iops: Vec<Throttle> = "device_write_iops",
     }
 }
 
-/// The weight of one disk.
+/// I/O weight for a block device.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WeightDevice {
-    /// The disk.
+    /// Path of the block device.
     pub path: String,
-    /// Its weight, from 10 to 1000.
+    /// Relative weight, from 10 to 1000.
     pub weight: u16,
 }
 
-/// The limit of one disk.
+/// I/O rate limit for a block device.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Throttle {
-    /// The disk.
+    /// Path of the block device.
     pub path: String,
-    /// Bytes or operations in a second.
+    /// Limit in bytes or operations per second.
     pub rate: Size,
 }
 
-/// Docker prints these two with capitals in JSON, and with all their keys.
+/// Serializes a per-device setting as Docker does, with all keys present and capitalized in JSON.
 fn device(format: Format, path: &str, key: &str, value: Output) -> Output {
     let name = |key: &str| match format {
         Format::Yaml => key.to_owned(),

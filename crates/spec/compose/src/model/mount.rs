@@ -1,4 +1,4 @@
-//! A mount: a volume, a folder of the host, memory or an image in the file system of a container.
+//! Volume, bind, tmpfs and image mounts.
 
 use crate::error::Fault;
 use crate::model::field::Field;
@@ -9,17 +9,17 @@ use crate::tree::Node;
 use std::collections::BTreeMap;
 
 string_enum! {
-    /// What is mounted.
+    /// Type of a mount.
     MountKind {
-        /// A volume; without a source, a new one.
+        /// A named volume, or an anonymous one if there is no source.
         Volume = "volume",
-        /// A file or folder of the host.
+        /// A file or directory on the host.
         Bind = "bind",
-        /// Memory.
+        /// An in-memory file system.
         Tmpfs = "tmpfs",
-        /// A volume of the cluster.
+        /// A cluster volume.
         Cluster = "cluster",
-        /// A named pipe of Windows.
+        /// A Windows named pipe.
         Pipe = "npipe",
         /// An image's files.
         Image = "image",
@@ -27,77 +27,77 @@ string_enum! {
 }
 
 string_enum! {
-    /// Whether mounts that appear later on one side appear on the other.
+    /// Mount propagation mode of a bind mount.
     Propagation {
-        /// On neither side, for all mounts below.
+        /// No propagation, applied recursively.
         RecursivePrivate = "rprivate",
-        /// On neither side.
+        /// No propagation.
         Private = "private",
-        /// On both sides, for all mounts below.
+        /// Bidirectional propagation, applied recursively.
         RecursiveShared = "rshared",
-        /// On both sides.
+        /// Bidirectional propagation.
         Shared = "shared",
-        /// Only in the container, for all mounts below.
+        /// Host-to-container propagation, applied recursively.
         RecursiveSlave = "rslave",
-        /// Only in the container.
+        /// Host-to-container propagation.
         Slave = "slave",
     }
 }
 
 string_enum! {
-    /// What happens to mounts below a folder of the host.
+    /// Handling of submounts in a bind mount.
     Recursive {
-        /// They are mounted, too; read-only as far as the kernel can.
+        /// Submounts are included and, in a read-only mount, made read-only if the kernel supports it.
         Enabled = "enabled",
-        /// They are not.
+        /// Submounts are excluded.
         Disabled = "disabled",
-        /// They stay writable.
+        /// Submounts remain writable in a read-only mount.
         Writable = "writable",
-        /// They are read-only, or the mount fails.
+        /// Submounts are made read-only. The mount fails if the kernel does not support this.
         ReadOnly = "readonly",
     }
 }
 
 string_enum! {
-    /// Who may use a folder under SELinux.
+    /// SELinux relabeling mode of a bind mount.
     SeLinux {
-        /// All containers.
+        /// The content is shared between containers.
         Shared = "z",
-        /// Only this one.
+        /// The content is private to this container.
         Private = "Z",
     }
 }
 
 record! {
-    /// A mount.
+    /// An entry in a service's `volumes`, in long syntax.
     Mount {
-        /// What is mounted.
+        /// Mount type.
         kind: MountKind = "type",
         /// The volume's key, the path on the host, or the image.
         source: String = "source",
         /// The path in the container.
         target: String = "target",
-        /// Whether it cannot be written.
+        /// Whether the mount is read-only.
         read_only: bool = "read_only",
-        /// Docker Desktop's hint about caches.
+        /// Cache consistency hint for Docker Desktop.
         consistency: String = "consistency",
-        /// Options of a folder of the host.
+        /// Options for a bind mount.
         bind: Option<Bind> = "bind",
-        /// Options of a volume.
+        /// Options for a volume mount.
         volume: Option<VolumeOptions> = "volume",
-        /// Options of memory.
+        /// Options for a tmpfs mount.
         tmpfs: Option<Memory> = "tmpfs",
-        /// Options of an image.
+        /// Options for an image mount.
         image: Option<ImageOptions> = "image",
     }
 }
 
-/// A switch that is on unless the file turns it off. `docker compose config` shows it only if the file turns it on.
+/// A boolean that defaults to `true`. `docker compose config` prints it only if it is explicitly enabled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DefaultTrue(Option<bool>);
 
 impl DefaultTrue {
-    /// Whether it is on.
+    /// Returns the effective value.
     pub fn is_on(self) -> bool {
         self.0.unwrap_or(true)
     }
@@ -118,37 +118,37 @@ impl Field for DefaultTrue {
 }
 
 record! {
-    /// Options of a folder of the host.
+    /// Bind mount options.
     Bind {
-        /// Its label under SELinux.
+        /// SELinux relabeling mode.
         selinux: Option<SeLinux> = "selinux",
-        /// How mounts propagate.
+        /// Mount propagation mode.
         propagation: Option<Propagation> = "propagation",
-        /// Whether a missing folder is made.
+        /// Whether to create the source directory if it is missing.
         create_host_path: DefaultTrue = "create_host_path",
-        /// What happens to mounts below it.
+        /// Handling of submounts.
         recursive: Option<Recursive> = "recursive",
     }
 }
 
 record! {
-    /// Options of a volume.
+    /// Volume mount options.
     VolumeOptions {
-        /// Labels of a volume that is made for this mount.
+        /// Labels to apply if this mount creates the volume.
         labels: BTreeMap<String, String> = "labels",
-        /// Whether an empty volume stays empty, instead of getting the image's files.
+        /// Whether to skip populating an empty volume from the image.
         nocopy: bool = "nocopy",
-        /// The folder of the volume that is mounted.
+        /// Subdirectory of the volume to mount.
         subpath: String = "subpath",
     }
 }
 
 record! {
-    /// Options of a file system in memory.
+    /// tmpfs mount options.
     Memory {
-        /// Its size.
+        /// Size limit in bytes.
         size: Size = "size",
-        /// The permissions of its root.
+        /// Permission bits of the root directory.
         mode: Option<RootMode> = "mode",
     }
 }
@@ -156,12 +156,12 @@ record! {
 record! {
     /// Options of a mounted image.
     ImageOptions {
-        /// The folder of the image that is mounted.
+        /// Subdirectory of the image to mount.
         subpath: String = "subpath",
     }
 }
 
-/// The permissions of a folder, which are printed as a number.
+/// Permission bits of a tmpfs root, printed as an integer rather than an octal string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RootMode(pub u32);
 

@@ -1,19 +1,19 @@
-//! Policies of a service: when it is restarted, and when its image is pulled.
+//! Restart and pull policies.
 
 use crate::model::text::Text;
 use std::fmt;
 use std::time::Duration;
 
-/// When a container starts again after its end.
+/// Container restart policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Restart {
-    /// Never.
+    /// Never restart.
     No,
-    /// Always, and when the engine starts.
+    /// Always restart, including when the daemon starts.
     Always,
-    /// After a failure, at most so many times.
+    /// Restart after a failure, with an optional retry limit.
     OnFailure(Option<u32>),
-    /// Always, unless a user stopped it.
+    /// Restart unless stopped by a user.
     UnlessStopped,
 }
 
@@ -43,22 +43,22 @@ impl Text for Restart {
     }
 }
 
-/// When the image of a service is pulled or built.
+/// Policy for pulling or building a service's image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PullPolicy {
-    /// Pulled each time.
+    /// Always pull the image.
     Always,
-    /// Only what is there is used.
+    /// Use only a local image.
     Never,
-    /// Pulled if it is not there.
+    /// Pull the image if it is not available locally.
     Missing,
-    /// Built each time.
+    /// Always build the image.
     Build,
-    /// Pulled again after some time.
+    /// Pull the image again periodically.
     Refresh {
-        /// The image's greatest age.
+        /// Maximum age before the image is pulled again.
         age: Duration,
-        /// The policy as it is written: `daily`, `every_12h`.
+        /// Original spelling, such as `daily` or `every_12h`.
         written: String,
     },
 }

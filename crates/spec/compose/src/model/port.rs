@@ -1,15 +1,15 @@
-//! A port that a service publishes.
+//! Published ports.
 
 use crate::model::field::record;
 use crate::model::text::{Text, string_enum};
 use std::fmt;
 
 string_enum! {
-    /// Who answers at a published port of a cluster.
+    /// Publish mode of a port in a cluster.
     PortMode {
-        /// Every node.
+        /// Published on every node through the routing mesh.
         Ingress = "ingress",
-        /// Only nodes on which the service runs.
+        /// Published only on nodes that run a task.
         Host = "host",
     }
 }
@@ -27,21 +27,21 @@ string_enum! {
 }
 
 record! {
-    /// A port of a container, and where the host offers it.
+    /// A mapping from a host port to a container port.
     Port {
-        /// A name for people.
+        /// Human-readable name.
         name: String = "name",
-        /// Who answers in a cluster.
+        /// Publish mode.
         mode: Option<PortMode> = "mode",
-        /// The host's address; all if empty.
+        /// Host address to bind. Empty means all addresses.
         host_ip: String = "host_ip",
         /// The port in the container.
         target: u16 = "target",
-        /// The host's port; any free one if there is none.
+        /// Host port or range. `None` selects a free port.
         published: Option<Ports> = "published",
-        /// The protocol.
+        /// Transport protocol.
         protocol: Option<Protocol> = "protocol",
-        /// The protocol above it, such as `http`; a hint for tools.
+        /// Application protocol hint, such as `http`.
         app_protocol: String = "app_protocol",
     }
 }
@@ -49,9 +49,9 @@ record! {
 /// A port, or a range from which one is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ports {
-    /// The first port.
+    /// First port of the range.
     pub first: u16,
-    /// The last port.
+    /// Last port of the range, inclusive.
     pub last: u16,
 }
 

@@ -1,4 +1,4 @@
-//! The program of a container: its arguments, checks of its health, and hooks.
+//! Commands, health checks and lifecycle hooks.
 
 use crate::error::{Cause, Fault};
 use crate::model::field::{Field, record};
@@ -8,7 +8,7 @@ use crate::tree::{Node, Value};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Arguments that replace those of the image. `None` keeps the image's; an empty list removes them.
+/// Override for the image's command or entrypoint. `None` inherits it, and an empty list clears it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Command(pub Option<Vec<String>>);
 
@@ -28,23 +28,23 @@ impl Field for Command {
         self.0.show(format)
     }
 
-    /// Docker's JSON always tells whether there is a command.
+    /// Docker's JSON output includes the key even if it is unset.
     fn omits(&self, format: Format) -> bool {
         format == Format::Yaml && self.0.is_none()
     }
 }
 
-/// How the health of a container is checked.
+/// Health check command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Test {
-    /// As the image says.
+    /// Use the image's health check.
     #[default]
     Inherit,
-    /// Not at all.
+    /// Disable the health check (`NONE`).
     None,
-    /// By a program and its arguments.
+    /// Execute the arguments directly (`CMD`).
     Run(Vec<String>),
-    /// By a line for the container's shell.
+    /// Run a command in the container's shell (`CMD-SHELL`).
     Shell(String),
 }
 
@@ -81,37 +81,37 @@ impl Field for Test {
 }
 
 record! {
-    /// When and how the health of a container is checked.
+    /// Health check settings.
     Healthcheck {
-        /// The check itself.
+        /// Command to run.
         test: Test = "test",
-        /// A check that takes longer has failed.
+        /// Maximum duration of one check.
         timeout: Option<Duration> = "timeout",
         /// The time between two checks.
         interval: Option<Duration> = "interval",
-        /// So many failures in a row make the container unhealthy.
+        /// Number of consecutive failures after which the container is unhealthy.
         retries: Option<u64> = "retries",
-        /// Failures in this time after the start do not count.
+        /// Startup grace period during which failures are not counted.
         start_period: Option<Duration> = "start_period",
         /// The time between two checks in the start period.
         start_interval: Option<Duration> = "start_interval",
-        /// Whether the image's check is switched off.
+        /// Whether to disable the image's health check.
         disable: bool = "disable",
     }
 }
 
 record! {
-    /// A program that runs in a container at some point of its life.
+    /// A lifecycle hook that runs a command in the container.
     Hook {
-        /// The program and its arguments.
+        /// Command and arguments.
         command: Command = "command",
-        /// The user as whom it runs.
+        /// User to run the command as.
         user: String = "user",
-        /// Whether it has all privileges.
+        /// Whether to run the command with extended privileges.
         privileged: bool = "privileged",
-        /// The folder in which it starts.
+        /// Working directory of the command.
         working_dir: String = "working_dir",
-        /// Its variables. One without a value is removed.
+        /// Environment variables. Those without a value are omitted.
         environment: BTreeMap<String, Option<String>> = "environment",
     }
 }

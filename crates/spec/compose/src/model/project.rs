@@ -1,4 +1,4 @@
-//! A project: services and what they share.
+//! The top-level project type and its serialization.
 
 use crate::dotenv::Variables;
 use crate::error::Fault;
@@ -10,39 +10,40 @@ use crate::output::{Format, Output, json, yaml};
 use crate::tree::{Map, Node};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A project.
+/// A fully loaded Compose project.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Project {
-    /// Its name, which the names of its resources begin with.
+    /// Project name, used as the prefix of resource names.
     pub name: String,
     /// The services whose profiles are active.
     pub services: BTreeMap<String, Service>,
-    /// The other services.
+    /// Services excluded by profile or by service selection.
     pub disabled: BTreeMap<String, Service>,
-    /// Its networks.
+    /// Top-level networks, by key.
     pub networks: BTreeMap<String, Network>,
-    /// Its volumes.
+    /// Top-level volumes, by key.
     pub volumes: BTreeMap<String, Volume>,
-    /// Its secrets.
+    /// Top-level secrets, by key.
     pub secrets: BTreeMap<String, Secret>,
-    /// Its configs.
+    /// Top-level configs, by key.
     pub configs: BTreeMap<String, Config>,
-    /// Its language models.
+    /// Top-level language models, by key.
     pub models: BTreeMap<String, Model>,
-    /// Keys that begin with `x-`.
+    /// Top-level extension fields (`x-*`).
     pub extensions: Extensions,
-    /// The files that it was read from.
+    /// Paths of the Compose files that were loaded.
     pub files: Vec<String>,
-    /// The folder from which its paths count.
+    /// Project directory, against which relative paths are resolved.
     pub dir: String,
-    /// The variables with which its files were read.
+    /// Variables used for interpolation.
     pub variables: Variables,
-    /// Where its keys stand.
+    /// Source locations of the keys.
     pub locations: Locations,
 }
 
 impl Project {
-    /// All services of the files, also those that are left out now. What a service is must not depend on that.
+    /// Returns all services, including disabled ones. Use this wherever a spec must not depend on which
+    /// services are selected.
     pub fn everyone(&self) -> impl Iterator<Item = &Service> {
         self.services.values().chain(self.disabled.values())
     }
@@ -62,19 +63,19 @@ impl Project {
         })
     }
 
-    /// The project as `docker compose config` prints it.
+    /// Formats the project like `docker compose config`.
     pub fn to_yaml(&self) -> String {
         yaml::print(&self.show(Format::Yaml)).replace('$', "$$")
     }
 
-    /// The project as `docker compose config --format json` prints it.
+    /// Formats the project like `docker compose config --format json`.
     pub fn to_json(&self) -> String {
         json::pretty(&self.show(Format::Json)).replace('$', "$$")
     }
 
     fn show(&self, format: Format) -> Output {
         let mut entries = vec![("services".to_owned(), self.services.show(format))];
-        // One that only adds to others has none.
+        // An override-only project has no name.
         if !self.name.is_empty() || format == Format::Json {
             entries.insert(0, ("name".to_owned(), Output::text(self.name.as_str())));
         }
@@ -87,13 +88,13 @@ impl Project {
         add("volumes", self.volumes.is_empty(), self.volumes.show(format));
         add("secrets", self.secrets.is_empty(), self.secrets.show(format));
         add("configs", self.configs.is_empty(), self.sources().show(format));
-        // Docker forgets the models in JSON.
+        // Docker omits models from JSON output.
         add("models", self.models.is_empty() || format == Format::Json, self.models.show(format));
         entries.extend(self.extensions.show());
         Output::Map(entries)
     }
 
-    /// The configs without the values of variables: the variable itself is printed.
+    /// Returns the configs for output, without content that came from environment variables.
     fn sources(&self) -> BTreeMap<String, Config> {
         let mut configs = self.configs.clone();
         for config in configs.values_mut().filter(|config| !config.environment.is_empty()) {
@@ -102,12 +103,12 @@ impl Project {
         configs
     }
 
-    /// The profiles that services name, sorted.
+    /// Returns all profiles that services refer to, sorted.
     pub fn profiles(&self) -> BTreeSet<&str> {
         self.everyone().flat_map(|service| service.profiles.iter().map(String::as_str)).collect()
     }
 
-    /// The image of each active service. One that is built gets a name of its own if it has none.
+    /// Returns the image name of each active service, defaulting to `PROJECT-SERVICE` for built images.
     pub fn images(&self) -> impl Iterator<Item = String> + '_ {
         let compatible = self.variables.get("COMPOSE_COMPATIBILITY").and_then(|value| switch(value));
         let separator = if compatible == Some(true) { '_' } else { '-' };
@@ -141,7 +142,8 @@ impl Project {
         self.models.retain(|key, _| models.contains(key));
     }
 
-    /// The hash by which Docker knows whether a container still fits its service.
+    /// Returns the config hash that Docker Compose uses to detect outdated containers, or `None` if the
+    /// service is not active.
     pub fn hash(&self, service: &str) -> Option<String> {
         let mut service = self.services.get(service)?.clone();
         if service.build.is_some()

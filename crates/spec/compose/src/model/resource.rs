@@ -4,113 +4,113 @@ use crate::model::field::{Unprinted, record};
 use std::collections::BTreeMap;
 
 record! {
-    /// A network.
+    /// A top-level network definition.
     Network {
-        /// Its name in the engine.
+        /// Network name in the engine.
         name: String = "name",
-        /// Its driver; the engine's choice if empty.
+        /// Network driver. Empty selects the engine's default.
         driver: String = "driver",
         /// The driver's options.
         driver_opts: BTreeMap<String, String> = "driver_opts",
-        /// Its addresses.
+        /// IP address management settings.
         ipam: Ipam = "ipam",
-        /// Whether it exists outside the project.
+        /// Whether the network is managed outside the project.
         external: bool = "external",
-        /// Whether it leads nowhere else.
+        /// Whether the network is isolated from external traffic.
         internal: bool = "internal",
-        /// Whether containers outside services may join it.
+        /// Whether standalone containers can attach to the network.
         attachable: bool = "attachable",
-        /// Its labels.
+        /// Labels to set on the network.
         labels: BTreeMap<String, String> = "labels",
-        /// Whether it has IPv4 addresses.
+        /// Whether IPv4 is enabled.
         enable_ipv4: Option<bool> = "enable_ipv4",
-        /// Whether it has IPv6 addresses.
+        /// Whether IPv6 is enabled.
         enable_ipv6: Option<bool> = "enable_ipv6",
     }
 }
 
 record! {
-    /// The addresses of a network.
+    /// IP address management (IPAM) settings of a network.
     Ipam {
-        /// The driver that chooses them.
+        /// IPAM driver name.
         driver: String = "driver",
-        /// The subnets.
+        /// Address pools.
         config: Vec<Pool> = "config",
-        /// The driver's options; Docker reads them and does not pass them on.
+        /// IPAM driver options, which Docker Compose accepts but ignores.
         options: Unprinted<BTreeMap<String, String>> = "options",
     }
 }
 
 record! {
-    /// A subnet.
+    /// An IPAM address pool.
     Pool {
-        /// The subnet: `10.1.0.0/16`.
+        /// Subnet in CIDR notation, such as `10.1.0.0/16`.
         subnet: String = "subnet",
-        /// The address of its gateway.
+        /// Gateway address.
         gateway: String = "gateway",
-        /// The part from which containers get addresses.
+        /// Range within the subnet from which container addresses are allocated.
         ip_range: String = "ip_range",
-        /// Addresses that others use, by name.
+        /// Reserved auxiliary addresses, by hostname.
         aux_addresses: BTreeMap<String, String> = "aux_addresses",
     }
 }
 
 record! {
-    /// A volume.
+    /// A top-level volume definition.
     Volume {
-        /// Its name in the engine.
+        /// Volume name in the engine.
         name: String = "name",
-        /// Its driver; `local` if empty.
+        /// Volume driver. Empty means `local`.
         driver: String = "driver",
         /// The driver's options.
         driver_opts: BTreeMap<String, String> = "driver_opts",
-        /// Whether it exists outside the project.
+        /// Whether the volume is managed outside the project.
         external: bool = "external",
-        /// Its labels.
+        /// Labels to set on the volume.
         labels: BTreeMap<String, String> = "labels",
     }
 }
 
 record! {
-    /// A secret.
+    /// A top-level secret definition.
     Secret {
-        /// Its name in the engine.
+        /// Secret name in the engine.
         name: String = "name",
-        /// The file that holds its value.
+        /// Path of the file that contains the secret.
         file: String = "file",
-        /// The variable that holds its value.
+        /// Name of the environment variable that contains the secret.
         environment: String = "environment",
-        /// The variable's value. It is never printed.
+        /// Resolved value of `environment`. Never included in the output.
         value: Unprinted<Option<String>> = "x-#value",
-        /// Whether it exists outside the project.
+        /// Whether the secret is managed outside the project.
         external: bool = "external",
-        /// Its labels.
+        /// Labels to set on the secret.
         labels: BTreeMap<String, String> = "labels",
-        /// The driver that knows its value.
+        /// Secret driver that supplies the value.
         driver: String = "driver",
         /// The driver's options.
         driver_opts: BTreeMap<String, String> = "driver_opts",
-        /// The driver that fills in its template.
+        /// Templating driver used to render the secret.
         template_driver: String = "template_driver",
     }
 }
 
 record! {
-    /// A config.
+    /// A top-level config definition.
     Config {
-        /// Its name in the engine.
+        /// Config name in the engine.
         name: String = "name",
-        /// The file that holds it.
+        /// Path of the file that contains the config.
         file: String = "file",
-        /// The variable that holds it.
+        /// Name of the environment variable that contains the config.
         environment: String = "environment",
-        /// The content itself, or the variable's value.
+        /// Inline content, or the resolved value of `environment`.
         content: String = "content",
-        /// Whether it exists outside the project.
+        /// Whether the config is managed outside the project.
         external: bool = "external",
-        /// Its labels.
+        /// Labels to set on the config.
         labels: BTreeMap<String, String> = "labels",
-        /// The driver that fills in its template.
+        /// Templating driver used to render the config.
         template_driver: String = "template_driver",
     }
 }
@@ -118,13 +118,13 @@ record! {
 record! {
     /// A language model.
     Model {
-        /// A name for it.
+        /// Custom model name.
         name: String = "name",
-        /// Its reference in a registry.
+        /// Registry reference of the model.
         model: String = "model",
-        /// The most tokens of a context.
+        /// Maximum context size in tokens.
         context_size: i64 = "context_size",
-        /// Arguments of the program that runs it.
+        /// Command-line flags for the inference engine.
         runtime_flags: Vec<String> = "runtime_flags",
     }
 }

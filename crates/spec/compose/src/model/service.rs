@@ -1,4 +1,4 @@
-//! A service: what each of its containers is made of.
+//! The service definition.
 
 use crate::model::build::Build;
 use crate::model::deploy::{Deploy, DeviceRequest};
@@ -18,200 +18,201 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 record! {
-    /// A service.
+    /// A Compose service, with one field per key of the Compose specification.
     Service {
-        /// The service takes part only if one of these profiles is active. Without any, it always does.
+        /// Profiles that enable the service. If empty, the service is always enabled.
         profiles: Vec<String> = "profiles",
-        /// Notes for the runtime.
+        /// OCI annotations passed to the runtime.
         annotations: BTreeMap<String, String> = "annotations",
-        /// Whether `up` shows its output.
+        /// Whether `up` streams the service's logs.
         attach: Option<bool> = "attach",
-        /// How its image is built.
+        /// Image build settings.
         build: Option<Build> = "build",
-        /// What happens when its sources change.
+        /// Watch mode settings.
         develop: Option<Develop> = "develop",
-        /// Limits of its disks.
+        /// Block I/O limits.
         blkio_config: Option<Blkio> = "blkio_config",
-        /// Capabilities beyond the usual ones.
+        /// Linux capabilities to add.
         cap_add: Vec<String> = "cap_add",
-        /// Capabilities that it does without.
+        /// Linux capabilities to drop.
         cap_drop: Vec<String> = "cap_drop",
-        /// The control group above that of the container.
+        /// Parent cgroup of the container.
         cgroup_parent: String = "cgroup_parent",
-        /// Whose control groups it sees.
+        /// cgroup namespace mode.
         cgroup: Option<Cgroup> = "cgroup",
-        /// How many processors it may use (Windows).
+        /// Number of usable CPUs (Windows only).
         cpu_count: i64 = "cpu_count",
-        /// The part of all processors that it may use (Windows).
+        /// Usable percentage of the available CPUs (Windows only).
         cpu_percent: f32 = "cpu_percent",
-        /// The period of the scheduler's quota, in microseconds.
+        /// CFS period in microseconds.
         cpu_period: i64 = "cpu_period",
-        /// The time in each period, in microseconds.
+        /// CFS quota in microseconds per period.
         cpu_quota: i64 = "cpu_quota",
         /// The period of the real-time scheduler, in microseconds.
         cpu_rt_period: i64 = "cpu_rt_period",
-        /// The time in each real-time period, in microseconds.
+        /// Real-time CPU budget in microseconds per period.
         cpu_rt_runtime: i64 = "cpu_rt_runtime",
-        /// How many processors it may use; 0.5 is half of one.
+        /// CPU limit, as a possibly fractional number of CPUs.
         cpus: f32 = "cpus",
-        /// The processors on which it runs: `0-3,5`.
+        /// CPUs on which the container may run, such as `0-3,5`.
         cpuset: String = "cpuset",
-        /// Its weight against other containers; 1024 is usual.
+        /// Relative CPU weight. The standard weight is 1024.
         cpu_shares: i64 = "cpu_shares",
-        /// The arguments of its program.
+        /// Override for the image's `CMD`.
         command: Command = "command",
         /// Configs that are mounted.
         configs: Vec<FileMount> = "configs",
-        /// The name of its only container.
+        /// Custom container name, which limits the service to one replica.
         container_name: String = "container_name",
-        /// The account of a Windows container.
+        /// Managed service account credentials (Windows only).
         credential_spec: Option<CredentialSpec> = "credential_spec",
-        /// Services that start before it.
+        /// Services that must start before this one.
         depends_on: BTreeMap<String, Dependency> = "depends_on",
-        /// How it runs in a cluster.
+        /// Cluster deployment settings.
         deploy: Option<Deploy> = "deploy",
-        /// Rules for devices, such as `c 1:3 mr`.
+        /// Device cgroup rules, such as `c 1:3 mr`.
         device_cgroup_rules: Vec<String> = "device_cgroup_rules",
-        /// Devices of the host.
+        /// Host devices to map into the container.
         devices: Vec<Device> = "devices",
-        /// Addresses of name servers.
+        /// Custom DNS servers.
         dns: Vec<String> = "dns",
-        /// Options of the resolver.
+        /// DNS resolver options.
         dns_opt: Vec<String> = "dns_opt",
-        /// Domains in which short names are searched.
+        /// DNS search domains.
         dns_search: Vec<String> = "dns_search",
-        /// The domain of its host name.
+        /// Container domain name.
         domainname: String = "domainname",
-        /// Its program.
+        /// Override for the image's `ENTRYPOINT`.
         entrypoint: Command = "entrypoint",
-        /// A program that provides the service instead of containers.
+        /// External provider that manages the service instead of containers.
         provider: Option<Provider> = "provider",
-        /// Its variables. One without a value is removed from those of the image.
+        /// Environment variables. `None` marks a variable that is listed without a value and is not set.
         environment: BTreeMap<String, Option<String>> = "environment",
-        /// Files with more variables; empty once these are in `environment`.
+        /// Environment files. Empty once they have been merged into `environment`.
         env_file: Vec<EnvFile> = "env_file",
-        /// Ports that other containers may use.
+        /// Ports exposed to other containers but not published.
         expose: Vec<String> = "expose",
-        /// Containers outside the project that it can call by name.
+        /// Links to containers outside the project.
         external_links: Vec<Link> = "external_links",
-        /// Names with fixed addresses.
+        /// Additional `/etc/hosts` entries.
         extra_hosts: Hosts = "extra_hosts",
-        /// Groups of its user.
+        /// Supplementary groups of the container user.
         group_add: Vec<String> = "group_add",
-        /// Graphics processors.
+        /// GPU requests.
         gpus: Vec<DeviceRequest> = "gpus",
-        /// The host name that it sees.
+        /// Container hostname.
         hostname: String = "hostname",
-        /// How its health is checked.
+        /// Health check settings.
         healthcheck: Option<Healthcheck> = "healthcheck",
-        /// Its image.
+        /// Image reference. Can be empty if `build` or `provider` is set.
         image: String = "image",
-        /// Whether an init process collects its orphans.
+        /// Whether to run an init process that reaps orphaned processes.
         init: Option<bool> = "init",
-        /// Its namespace for messages and shared memory.
+        /// IPC namespace mode.
         ipc: Option<Namespace> = "ipc",
-        /// The kind of isolation (Windows).
+        /// Isolation technology (Windows only).
         isolation: String = "isolation",
-        /// Labels of its containers.
+        /// Container labels.
         labels: BTreeMap<String, String> = "labels",
-        /// Files with more labels; empty once these are in `labels`.
+        /// Label files. Empty once they have been merged into `labels`.
         label_file: Vec<String> = "label_file",
-        /// Services that it can call by other names.
+        /// Links to other services, with optional aliases.
         links: Vec<Link> = "links",
-        /// Where its output goes.
+        /// Log driver and options.
         logging: Option<Logging> = "logging",
-        /// The most memory that it may use.
+        /// Hard memory limit in bytes.
         mem_limit: Size = "mem_limit",
-        /// The memory that it keeps when memory is short.
+        /// Soft memory limit in bytes, applied under memory pressure.
         mem_reservation: Size = "mem_reservation",
-        /// The most memory and swap together; -1 is unlimited.
+        /// Limit on memory plus swap in bytes, or -1 for unlimited.
         memswap_limit: Size = "memswap_limit",
-        /// How readily its pages are swapped, from 0 to 100.
+        /// Memory swappiness, from 0 to 100.
         mem_swappiness: Size = "mem_swappiness",
-        /// Its MAC address.
+        /// MAC address on the service's first network.
         mac_address: String = "mac_address",
-        /// Language models that it uses.
+        /// Language models that the service uses.
         models: BTreeMap<String, Option<ModelBinding>> = "models",
-        /// How it is connected, if not to `networks`.
+        /// Network mode. Mutually exclusive with `networks`.
         network_mode: Option<NetworkMode> = "network_mode",
-        /// Networks to which it is connected.
+        /// Network attachments, by network key.
         networks: BTreeMap<String, Option<Attachment>> = "networks",
-        /// Whether the kernel spares it when memory runs out.
+        /// Whether to disable the OOM killer for the container.
         oom_kill_disable: bool = "oom_kill_disable",
-        /// How readily the kernel kills it, from -1000 to 1000.
+        /// OOM score adjustment, from -1000 to 1000.
         oom_score_adj: i64 = "oom_score_adj",
-        /// Its namespace for processes.
+        /// PID namespace mode.
         pid: Option<Namespace> = "pid",
-        /// The most processes that it may have; -1 is unlimited.
+        /// Maximum number of processes, or -1 for unlimited.
         pids_limit: i64 = "pids_limit",
-        /// The platform of its image: `linux/arm64`.
+        /// Image platform, such as `linux/arm64`.
         platform: String = "platform",
         /// Ports that are published.
         ports: Vec<Port> = "ports",
-        /// Whether it may do everything that the host may.
+        /// Whether to run the container in privileged mode.
         privileged: bool = "privileged",
-        /// When its image is pulled.
+        /// Image pull policy.
         pull_policy: Option<PullPolicy> = "pull_policy",
-        /// The greatest age of its image. Docker's client reads this key and ignores it.
+        /// Maximum image age before pulling again. Docker Compose accepts but ignores this key.
         pull_refresh_after: Unprinted<Option<Duration>> = "pull_refresh_after",
-        /// Whether its root cannot be written.
+        /// Whether the root file system is read-only.
         read_only: bool = "read_only",
-        /// When it starts again.
+        /// Container restart policy.
         restart: Option<Restart> = "restart",
-        /// The runtime of its containers.
+        /// Name of the OCI runtime.
         runtime: String = "runtime",
-        /// The number of its containers.
+        /// Number of replicas.
         scale: Option<i64> = "scale",
         /// Secrets that are mounted.
         secrets: Vec<FileMount> = "secrets",
-        /// Options of security modules: `no-new-privileges:true`.
+        /// Security options, such as `no-new-privileges:true`.
         security_opt: Vec<String> = "security_opt",
         /// The size of `/dev/shm`.
         shm_size: Size = "shm_size",
-        /// Whether its input stays open.
+        /// Whether to keep stdin open.
         stdin_open: bool = "stdin_open",
-        /// The time between the signal that asks it to stop, and the one that kills it.
+        /// Time to wait after the stop signal before sending `SIGKILL`.
         stop_grace_period: Option<Duration> = "stop_grace_period",
-        /// The signal that asks it to stop.
+        /// Signal used to stop the container.
         stop_signal: String = "stop_signal",
         /// Options of the storage driver.
         storage_opt: BTreeMap<String, String> = "storage_opt",
-        /// Settings of the kernel.
+        /// Kernel parameters to set in the container.
         sysctls: BTreeMap<String, String> = "sysctls",
-        /// File systems in memory.
+        /// tmpfs mounts.
         tmpfs: Vec<Tmpfs> = "tmpfs",
-        /// Whether it has a terminal.
+        /// Whether to allocate a pseudo-TTY.
         tty: bool = "tty",
-        /// Limits of its processes.
+        /// Process resource limits, by name.
         ulimits: BTreeMap<String, Ulimit> = "ulimits",
-        /// Whether it may use the engine's API.
+        /// Whether to mount the engine's API socket into the container.
         use_api_socket: bool = "use_api_socket",
-        /// The user as whom it runs.
+        /// User to run the container process as.
         user: String = "user",
-        /// Its namespace for users.
+        /// User namespace mode.
         userns_mode: Option<Namespace> = "userns_mode",
-        /// Its namespace for host names.
+        /// UTS namespace mode.
         uts: Option<Namespace> = "uts",
-        /// Volumes, folders and other mounts.
+        /// Volume, bind and other mounts.
         volumes: Vec<Mount> = "volumes",
-        /// Services whose mounts are mounted, too.
+        /// Services or containers whose mounts are inherited.
         volumes_from: Vec<VolumesFrom> = "volumes_from",
-        /// The folder in which it starts.
+        /// Working directory of the container process.
         working_dir: String = "working_dir",
-        /// Programs that run in the container after its start.
+        /// Hooks to run after the container starts.
         post_start: Vec<Hook> = "post_start",
-        /// Programs that run in the container before its end.
+        /// Hooks to run before the container stops.
         pre_stop: Vec<Hook> = "pre_stop",
     }
 }
 
 impl Service {
-    /// How many containers the service has.
+    /// Returns the replica count from `scale` or `deploy.replicas`, defaulting to 1.
     pub fn replicas(&self) -> i64 {
         self.scale.or_else(|| self.deploy.as_ref()?.replicas).unwrap_or(1)
     }
 
-    /// When its image is pulled. An age goes with the policy `refresh`, or stands alone.
+    /// Returns the effective pull policy. `pull_refresh_after` applies only if `pull_policy` is `refresh` or
+    /// unset.
     pub fn when_pulled(&self) -> Option<PullPolicy> {
         let is_open = match &self.pull_policy {
             None => true,
@@ -221,7 +222,7 @@ impl Service {
         age.map(|age| PullPolicy::Refresh { age, written: "refresh".to_owned() }).or(self.pull_policy.clone())
     }
 
-    /// Whether one of these profiles includes the service. `*` is every profile.
+    /// Returns whether the service is enabled under `profiles`. `*` matches every profile.
     pub fn is_in(&self, profiles: &[String]) -> bool {
         self.profiles.is_empty()
             || profiles.iter().any(|profile| profile == "*" || self.profiles.contains(profile))

@@ -1,4 +1,4 @@
-//! Smaller parts of a service: dependencies, logging, mounted files, connections.
+//! Nested service settings: dependencies, logging, secret and config mounts, and network attachments.
 
 use crate::error::Fault;
 use crate::model::field::{Field, get, record, wrong};
@@ -8,34 +8,34 @@ use crate::tree::Node;
 use std::collections::BTreeMap;
 
 string_enum! {
-    /// Whose control groups a container sees.
+    /// cgroup namespace mode.
     Cgroup {
-        /// Only its own.
+        /// A private cgroup namespace.
         Private = "private",
-        /// Those of the host.
+        /// The host's cgroup namespace.
         Host = "host",
     }
 }
 
 string_enum! {
-    /// What a service waits for before it starts.
+    /// Condition that a dependency must meet before the dependent service starts.
     Condition {
-        /// The other's containers run.
+        /// The dependency is running.
         Started = "service_started",
-        /// They are healthy.
+        /// The dependency is healthy.
         Healthy = "service_healthy",
-        /// They have ended without an error.
+        /// The dependency has exited successfully.
         Completed = "service_completed_successfully",
     }
 }
 
-/// Whether a project works without something.
+/// The `required` flag of a dependency or environment file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Requirement {
-    /// It does not.
+    /// A missing item is an error.
     #[default]
     Required,
-    /// It does.
+    /// A missing item is tolerated.
     Optional,
 }
 
@@ -54,25 +54,25 @@ impl Field for Requirement {
 }
 
 record! {
-    /// How a service depends on another.
+    /// An entry in `depends_on`.
     Dependency {
-        /// What it waits for.
+        /// Condition to wait for.
         condition: Condition = "condition",
-        /// Whether it is restarted after the other is.
+        /// Whether to restart this service when the dependency is restarted.
         restart: bool = "restart",
-        /// Whether the other must exist.
+        /// Whether the dependency must exist.
         required: Requirement = "required",
     }
 }
 
-/// A file with variables.
+/// An entry in `env_file`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EnvFile {
     /// The file's path.
     pub path: String,
-    /// Whether it must exist.
+    /// Whether the file must exist.
     pub required: Requirement,
-    /// `raw`, or nothing for quotes and variables.
+    /// `raw`, or empty for dotenv syntax.
     pub format: String,
 }
 
@@ -82,7 +82,7 @@ impl Field for EnvFile {
         Ok(EnvFile { path: get(map, "path")?, required: get(map, "required")?, format: get(map, "format")? })
     }
 
-    /// Only a file that may be missing needs the long form.
+    /// Uses the long syntax only for optional files.
     fn show(&self, format: Format) -> Output {
         let path = Output::text(self.path.as_str());
         if self.required == Requirement::Required {
@@ -101,9 +101,9 @@ impl Field for EnvFile {
 }
 
 record! {
-    /// Where the output of a service goes.
+    /// Logging settings of a service.
     Logging {
-        /// The driver, or nothing for the engine's.
+        /// Log driver. Empty selects the engine's default.
         driver: String = "driver",
         /// The driver's options.
         options: BTreeMap<String, String> = "options",
@@ -115,43 +115,43 @@ record! {
     FileMount {
         /// The key of the secret or config in the project.
         source: String = "source",
-        /// The file in the container.
+        /// File path in the container.
         target: String = "target",
-        /// Its owner.
+        /// User ID of the file's owner.
         uid: String = "uid",
-        /// Its group.
+        /// Group ID of the file's owner.
         gid: String = "gid",
-        /// Its permissions.
+        /// Permission bits of the file.
         mode: Option<Mode> = "mode",
     }
 }
 
 record! {
-    /// A program that provides a service, such as a database in a cloud.
+    /// An external executable that provisions a service, such as a cloud database.
     Provider {
-        /// The program, or a plug-in of the command line.
+        /// Name of the executable or CLI plugin.
         kind: String = "type",
-        /// Its options. Each may be given several times.
+        /// Provider options, each of which can have multiple values.
         options: BTreeMap<String, Vec<String>> = "options",
     }
 }
 
 record! {
-    /// The account of a Windows container.
+    /// Source of a Windows managed service account's credential spec.
     CredentialSpec {
-        /// A config that holds it.
+        /// Config that contains the credential spec.
         config: String = "config",
         /// A file on the host.
         file: String = "file",
-        /// A value in the host's registry.
+        /// A Windows registry value on the host.
         registry: String = "registry",
     }
 }
 
 record! {
-    /// How a service gets to know a model.
+    /// Environment variables through which a service discovers a model.
     ModelBinding {
-        /// The variable that holds the model's address.
+        /// Variable that receives the model's endpoint URL.
         endpoint_var: String = "endpoint_var",
         /// The variable that holds the model's name.
         model_var: String = "model_var",
@@ -159,13 +159,13 @@ record! {
 }
 
 record! {
-    /// The connection of a service to a network.
+    /// Settings for attaching a service to a network.
     Attachment {
-        /// More names for the service in this network.
+        /// Additional DNS names for the service on this network.
         aliases: Vec<String> = "aliases",
         /// Options for the network's driver.
         driver_opts: BTreeMap<String, String> = "driver_opts",
-        /// The network with the highest number gives the default route.
+        /// Gateway priority. The network with the highest value provides the default route.
         gw_priority: i64 = "gw_priority",
         /// The name of the interface in the container.
         interface_name: String = "interface_name",
@@ -177,7 +177,7 @@ record! {
         link_local_ips: Vec<String> = "link_local_ips",
         /// The interface's MAC address.
         mac_address: String = "mac_address",
-        /// The network with the highest number is connected first.
+        /// Connection priority. The network with the highest value is connected first.
         priority: i64 = "priority",
     }
 }

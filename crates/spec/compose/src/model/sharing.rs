@@ -1,22 +1,22 @@
-//! What a container shares with others: namespaces, links and mounts.
+//! Namespaces, links and mounts that containers share.
 
 use crate::model::text::Text;
 use std::fmt;
 
-/// A namespace of a container: its processes, its messages, its host name or its users.
+/// Mode of a PID, IPC, UTS or user namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Namespace {
-    /// A namespace of its own.
+    /// A private namespace.
     Private,
-    /// One of its own, which others may join.
+    /// A private namespace that other containers can join.
     Shareable,
-    /// None at all.
+    /// The `none` IPC mode.
     None,
-    /// That of the host.
+    /// The host's namespace.
     Host,
-    /// That of a service in this project.
+    /// The namespace of another service in the project.
     Service(String),
-    /// That of a container.
+    /// The namespace of the named container.
     Container(String),
 }
 
@@ -51,18 +51,18 @@ impl Text for Namespace {
     }
 }
 
-/// How a container without `networks` is connected.
+/// Value of a service's `network_mode`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NetworkMode {
-    /// Only to itself.
+    /// Loopback only.
     None,
-    /// As the host.
+    /// The host's network namespace.
     Host,
-    /// As a service in this project.
+    /// The network namespace of another service in the project.
     Service(String),
-    /// As a container.
+    /// The network namespace of the named container.
     Container(String),
-    /// To a network of the engine, such as `bridge`.
+    /// An existing engine network, such as `bridge`.
     Network(String),
 }
 
@@ -92,12 +92,12 @@ impl Text for NetworkMode {
     }
 }
 
-/// Another service that this one can call by a name of its own.
+/// An entry in `links` or `external_links`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Link {
     /// The service, or the container of an external link.
     pub target: String,
-    /// The name for it, if it is another.
+    /// Alternative hostname for the target.
     pub alias: Option<String>,
 }
 
@@ -118,14 +118,14 @@ impl Text for Link {
     }
 }
 
-/// A service or a container whose mounts are mounted here, too.
+/// An entry in `volumes_from`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumesFrom {
     /// The name of the service or the container.
     pub source: String,
-    /// Whether it is a container outside the project.
+    /// Whether `source` is a container outside the project.
     pub is_container: bool,
-    /// `ro`, `rw`, or nothing.
+    /// Access mode (`ro` or `rw`), if specified.
     pub access: Option<String>,
 }
 
@@ -148,10 +148,10 @@ impl Text for VolumesFrom {
     }
 }
 
-/// A file system in memory.
+/// An entry in a service's `tmpfs` list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tmpfs {
-    /// Where it is mounted.
+    /// Mount point in the container.
     pub target: String,
     /// Options of the mount, such as `size=64m`.
     pub options: Vec<String>,

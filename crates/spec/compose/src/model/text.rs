@@ -1,4 +1,4 @@
-//! Values that are one word or a short text in the file, and an enum or a number in the model.
+//! Model types that are written as strings, such as keywords, sizes and file modes.
 
 use crate::error::Fault;
 use crate::model::field::{Field, wrong};
@@ -6,9 +6,9 @@ use crate::output::{Format, Output};
 use crate::tree::{Node, Value};
 use std::fmt;
 
-/// A type that a text can be parsed into, and that prints as the same text.
+/// A type that round-trips through a string.
 pub trait Text: Sized + fmt::Display {
-    /// What is expected, in the words of an error message.
+    /// Description of the accepted syntax, for error messages.
     const EXPECTED: &'static str;
     fn parse(text: &str) -> Option<Self>;
 }
@@ -33,7 +33,7 @@ impl<T: Text> Field for T {
     }
 }
 
-/// Defines an enum of closed words. The first is the default.
+/// Defines an enum of keywords. The first variant is the default.
 macro_rules! string_enum {
     ($(#[$meta:meta])* $name:ident {
         $(#[$first_doc:meta])* $first:ident = $first_word:literal
@@ -47,7 +47,7 @@ macro_rules! string_enum {
         }
 
         impl $name {
-            /// The word in the file.
+            /// Returns the keyword as written in Compose files.
             pub const fn as_str(self) -> &'static str {
                 match self { $name::$first => $first_word, $($name::$variant => $word),* }
             }
@@ -70,7 +70,7 @@ macro_rules! string_enum {
 }
 pub(crate) use string_enum;
 
-/// A size in bytes. `-1` means no limit, where there is one.
+/// A size in bytes. For keys that support it, -1 means unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size(pub i64);
 

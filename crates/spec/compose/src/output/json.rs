@@ -1,17 +1,18 @@
-//! JSON in the form of Go's library, byte for byte, because hashes are taken of it.
+//! JSON serializer that matches Go's `encoding/json` byte for byte, because config hashes are computed from
+//! its output.
 
 use super::Output;
 use crate::number;
 use std::fmt::Write as _;
 
-/// Prints without any space.
+/// Serializes without whitespace.
 pub fn compact(output: &Output) -> String {
     let mut text = String::new();
     write(output, None, &mut text);
     text
 }
 
-/// Prints with two spaces for each level.
+/// Serializes with two-space indentation.
 pub fn pretty(output: &Output) -> String {
     let mut text = String::new();
     write(output, Some(0), &mut text);
@@ -68,7 +69,7 @@ fn items<'a, T: 'a>(
     line(level, text);
 }
 
-/// Go also escapes the characters that mean something in HTML.
+/// Writes a JSON string, escaping HTML special characters as Go does.
 fn quote(value: &str, text: &mut String) {
     text.push('"');
     for c in value.chars() {

@@ -1,4 +1,4 @@
-//! YAML that Go's library reads back as the same values.
+//! YAML serializer whose output round-trips through Go's YAML library.
 
 use super::Output;
 use crate::number;
@@ -6,7 +6,7 @@ use crate::tree::Value;
 use crate::yaml::plain;
 use std::fmt::Write as _;
 
-/// Prints a document in blocks, with two spaces for each level.
+/// Serializes a document in block style with two-space indentation.
 pub fn print(output: &Output) -> String {
     let mut text = String::new();
     block(output, 0, &mut text);
@@ -17,7 +17,7 @@ fn indent(level: usize, text: &mut String) {
     text.extend(std::iter::repeat_n("  ", level));
 }
 
-/// Prints a value whose lines begin at this level. The cursor is at the beginning of a line.
+/// Writes a value indented to `level`. `text` must end at the start of a line.
 fn block(output: &Output, level: usize, text: &mut String) {
     match output {
         Output::Map(map) if !map.is_empty() => {
@@ -109,7 +109,7 @@ fn special(number: String) -> String {
     }
 }
 
-/// Whether a text of several lines can stand as it is.
+/// Returns whether a multi-line string can be written as a literal block scalar.
 fn is_literal(value: &str) -> bool {
     let is_plain = |c: char| c == '\n' || c == '\t' || !c.is_control() && c != '\u{feff}';
     value.contains('\n')
@@ -134,10 +134,10 @@ fn literal(value: &str, level: usize, text: &mut String) {
     }
 }
 
-/// Words that YAML 1.1 takes for booleans.
+/// Plain scalars that YAML 1.1 treats as booleans or special keys.
 const OLD_BOOLEANS: [&str; 8] = ["y", "n", "yes", "no", "on", "off", "<<", "="];
 
-/// Prints a text without quotes if every reader takes it for text.
+/// Writes a string, quoting it unless all YAML parsers would read it as a string.
 fn word(value: &str, text: &mut String) {
     let is_text = matches!(plain(value), Value::Text(_));
     let is_safe = |c: char| c.is_alphanumeric() || " ._/-+@$%^=(),;~".contains(c);
@@ -145,7 +145,7 @@ fn word(value: &str, text: &mut String) {
     let is_old = OLD_BOOLEANS.contains(&value.to_ascii_lowercase().as_str());
     let has_colon = value.ends_with(':') || value.contains(": ");
     let chars_fit = value.chars().all(|c| is_safe(c) || c == ':');
-    // `12:30` is a number in base 60 for old readers.
+    // YAML 1.1 parses `12:30` as a base-60 number.
     let is_clock = value.contains(':') && value.chars().all(|c| c.is_ascii_digit() || c == ':' || c == '.');
     if is_text && starts && chars_fit && !is_old && !has_colon && !is_clock && !value.ends_with(' ') {
         text.push_str(value);

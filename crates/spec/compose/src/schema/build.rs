@@ -1,4 +1,4 @@
-//! The shapes of `build` and `develop`.
+//! Schema of `build` and `develop`.
 
 use super::resources::{FILES, ULIMITS};
 use super::service::HOOK;

@@ -1,4 +1,4 @@
-//! The check of a tree against the schema. Of several errors it gives the one that stands first in the files.
+//! Schema validation. If there are several errors, the earliest in source order is reported.
 
 use super::resources::FILE;
 use super::shape::{BOOL, INTEGER, Keys, Kinds, NULL, NUMBER, STRING, Shape};
@@ -7,15 +7,15 @@ use crate::suggest::nearest;
 use crate::tree::{Map, Node, Value};
 use std::collections::HashSet;
 
-/// So many items are compared faster with each other than by a table.
+/// List length up to which pairwise comparison is faster than hashing.
 const MAX_LINEAR_SCAN: usize = 16;
 
-/// Checks a whole file, or several that were merged.
+/// Validates a single or merged Compose document.
 pub fn check(model: &Node) -> Result<(), Fault> {
     shape(model, &FILE)
 }
 
-/// Keeps the error with the first place.
+/// Accumulator that keeps the error with the earliest source position.
 #[derive(Default)]
 struct FirstError(Option<Fault>);
 
@@ -90,7 +90,7 @@ fn wrong(node: &Node, allowed: &Shape) -> Fault {
     describe(allowed, &mut expected);
     expected.dedup();
     let found = match &node.value {
-        Value::Time(text) => format!("the date {text}; put it into quotes"),
+        Value::Time(text) => format!("the date {text}; enclose it in quotes"),
         value => value.kind().to_owned(),
     };
     let expected = match expected.split_last() {
@@ -103,26 +103,26 @@ fn wrong(node: &Node, allowed: &Shape) -> Fault {
 fn describe(shape: &Shape, words: &mut Vec<&'static str>) {
     match shape {
         Shape::Scalar(Kinds(kinds)) => {
-            let whole = if kinds & NUMBER == 0 { "a whole number" } else { "" };
+            let whole = if kinds & NUMBER == 0 { "an integer" } else { "" };
             for (kind, word) in [
-                (STRING, "text"),
+                (STRING, "a string"),
                 (INTEGER, whole),
                 (NUMBER, "a number"),
                 (BOOL, "a boolean"),
-                (NULL, "nothing"),
+                (NULL, "null"),
             ] {
                 words.extend((kinds & kind != 0 && !word.is_empty()).then_some(word));
             }
         }
-        Shape::Word(_) | Shape::Like(..) => words.push("text"),
-        Shape::Range(..) => words.push("a whole number"),
+        Shape::Word(_) | Shape::Like(..) => words.push("a string"),
+        Shape::Range(..) => words.push("an integer"),
         Shape::List(_) | Shape::Distinct(_) => words.push("a list"),
         Shape::Keys(_) | Shape::Map(_) | Shape::Names(_) => words.push("a map"),
         Shape::Either(shapes) => shapes.iter().for_each(|shape| describe(shape, words)),
     }
 }
 
-/// Whether a value looks like a service. Files of the first version had theirs at the top.
+/// Returns whether a value looks like a service. Version 1 files defined services at the top level.
 fn is_service(node: &Node) -> bool {
     node.get("image").is_some() || node.get("build").is_some()
 }
@@ -178,7 +178,7 @@ fn distinct(list: &[Node]) -> Result<(), Fault> {
     repeated.map_or(Ok(()), |index| Err(list[index].fault(Cause::Repeated)).within(index))
 }
 
-/// A text that two nodes share only if they are equal.
+/// Serializes a node to a string for duplicate detection.
 fn print(node: &Node) -> String {
     match &node.value {
         Value::Map(map) => {

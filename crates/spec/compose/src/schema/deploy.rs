@@ -1,4 +1,4 @@
-//! The shapes of `deploy` and of device requests.
+//! Schema of `deploy` and device requests.
 
 use super::shape::{AMOUNT, COUNT, Keys, NOTHING, PAIRS, SET, Shape, TEXT, TEXTS};
 

@@ -1,4 +1,4 @@
-//! The shapes of the top level: networks, volumes, secrets, configs, models, includes.
+//! Schema of the top-level sections: networks, volumes, secrets, configs, models and includes.
 
 use super::service::SERVICE;
 use super::shape::{
@@ -101,7 +101,7 @@ const MODEL: Shape = Shape::Keys(
     .require(&["model"]),
 );
 
-/// `${...}` for files and secrets of a service, and of its build.
+/// Schema of a service's `secrets` and `configs`, and of `build.secrets`.
 pub const FILES: Shape = Shape::List(&Shape::Either(&[
     TEXT,
     Shape::Keys(&Keys::new(&[

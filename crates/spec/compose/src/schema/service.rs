@@ -1,4 +1,4 @@
-//! The shape of a service.
+//! Schema of a service.
 
 use super::build::{BUILD, DEVELOP};
 use super::deploy::{DEPLOY, GPUS};
@@ -105,7 +105,7 @@ pub const SERVICE_KEYS: Keys = Keys::new(&[
     ("working_dir", TEXT),
 ]);
 
-/// Docker looks for a valid name anywhere in the text.
+/// Checks a container name as Docker does, with an unanchored match.
 fn is_container_name(text: &str) -> bool {
     let is_next = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
     text.as_bytes().windows(2).any(|pair| pair[0].is_ascii_alphanumeric() && is_next(pair[1]))

@@ -1,8 +1,8 @@
-//! A shape is what the schema allows for one value.
+//! Building blocks of the schema.
 
 use std::collections::BTreeSet;
 
-/// The kinds of scalars that a key takes.
+/// Bit set of allowed scalar types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kinds(pub u8);
 
@@ -12,31 +12,31 @@ pub const INTEGER: u8 = 4;
 pub const NUMBER: u8 = 8;
 pub const STRING: u8 = 16;
 
-/// What a value may be.
+/// Schema of a single value.
 #[derive(Debug)]
 pub enum Shape {
-    /// One of these kinds of scalars.
+    /// A scalar of one of the given types.
     Scalar(Kinds),
-    /// One of these words.
+    /// One of the given keywords.
     Word(&'static [&'static str]),
-    /// A text that passes a test, and what it must be in words.
+    /// A string that satisfies a predicate, with a description for error messages.
     Like(fn(&str) -> bool, &'static str),
-    /// A whole number between these, or text.
+    /// An integer in an inclusive range, or a string.
     Range(i64, i64),
     List(&'static Shape),
-    /// A list without repetitions.
+    /// A list of unique items.
     Distinct(&'static Shape),
     /// A map with known keys.
     Keys(&'static Keys),
-    /// A map whose keys users choose.
+    /// A map with user-defined keys.
     Map(&'static Shape),
-    /// As `Map`, for names of letters, digits, `.`, `-` and `_`.
+    /// A map whose keys are limited to letters, digits, `.`, `-` and `_`.
     Names(&'static Shape),
-    /// One of these, which differ in kind.
+    /// A union of shapes, selected by the value's type.
     Either(&'static [Shape]),
 }
 
-/// The keys of a map.
+/// Allowed and required keys of a map.
 #[derive(Debug)]
 pub struct Keys {
     pub known: &'static [(&'static str, Shape)],
@@ -70,7 +70,7 @@ pub const TEXTS: Shape = Shape::List(&TEXT);
 pub const SET: Shape = Shape::Distinct(&TEXT);
 pub const TEXT_OR_SET: Shape = Shape::Either(&[TEXT, SET]);
 pub const TEXT_OR_LIST: Shape = Shape::Either(&[TEXT, TEXTS]);
-/// `NAME=value` in a list, or a map.
+/// A map, or a list of `NAME=value` strings.
 pub const PAIRS: Shape =
     Shape::Either(&[Shape::Map(&Shape::Scalar(Kinds(NULL | BOOL | INTEGER | NUMBER | STRING))), SET]);
 pub const OPTIONS: Shape = Shape::Map(&AMOUNT);
@@ -78,7 +78,7 @@ pub const COMMAND: Shape = Shape::Either(&[NOTHING, TEXT, TEXTS]);
 pub const HOSTS: Shape = Shape::Either(&[Shape::Map(&TEXT_OR_LIST), SET]);
 
 impl Shape {
-    /// Adds the paths of all keys below this value. Names that users choose are no part of them.
+    /// Adds the paths of all nested keys to `found`, omitting user-defined names.
     pub fn collect(&self, path: &str, found: &mut BTreeSet<String>) {
         match self {
             Shape::Scalar(_) | Shape::Word(_) | Shape::Like(..) | Shape::Range(..) => {}

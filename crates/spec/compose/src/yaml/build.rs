@@ -1,4 +1,4 @@
-//! The builder makes a tree of the parser's events.
+//! Builds trees from YAML parser events.
 
 use super::scalar::{self, Tag};
 use crate::budget::Budget;
@@ -10,14 +10,14 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Deeper nesting is refused. No key of Compose is deeper than ten levels; extensions may be.
+/// Maximum nesting depth. The Compose schema needs at most ten levels, but extensions can be deeper.
 const MAX_DEPTH: usize = 100;
 
 /// One YAML document.
 #[derive(Debug, Default)]
 pub struct Document {
     pub root: Node,
-    /// Paths tagged `!reset` or `!override`: what earlier files say there is forgotten.
+    /// Paths tagged `!reset` or `!override`, whose values from earlier files are discarded.
     pub forgets: Vec<Vec<Arc<str>>>,
 }
 
@@ -53,13 +53,13 @@ pub fn read(text: &str, file: u32, budget: &Budget) -> Result<Vec<Document>, Fau
     }
 }
 
-/// What an anchor stands for.
+/// The value of a YAML anchor.
 #[derive(Clone)]
 struct Anchor {
-    /// None if it is tagged `!reset`.
+    /// The anchored node, or `None` if it is tagged `!reset`.
     node: Option<Node>,
     weight: u64,
-    /// Paths below it that are tagged `!override`.
+    /// Paths tagged `!reset` or `!override`, relative to the anchor.
     forgets: Vec<Vec<Arc<str>>>,
 }
 
@@ -68,14 +68,14 @@ struct Builder<'a> {
     file: u32,
     budget: &'a Budget,
     path: Vec<Arc<str>>,
-    /// Stands for any item of a list in a path.
+    /// Placeholder path segment for list items.
     item: Arc<str>,
     depth: usize,
     forgets: Vec<Vec<Arc<str>>>,
     anchors: HashMap<usize, Anchor>,
 }
 
-/// What the tag of a node asks for.
+/// Effect of a node's YAML tag.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TagAction {
     Nothing,
@@ -112,7 +112,7 @@ impl<'a> Builder<'a> {
         Fault::new(self.mark(error.marker()), Cause::Syntax(error.info().to_owned()))
     }
 
-    /// Builds the node that begins with this event. None if it is tagged `!reset`.
+    /// Builds the node that starts with `event`. Returns `None` if it is tagged `!reset`.
     fn node(&mut self, event: Event<'a>, at: Mark) -> Result<Option<Node>, Fault> {
         let (anchor, tag) = match &event {
             Event::Alias(id) => return self.alias(*id, at),
@@ -127,7 +127,7 @@ impl<'a> Builder<'a> {
             _ => self.inside(event, at)?,
         };
         if matches!(tag, TagAction::Reset | TagAction::Override) {
-            // What is tagged further down does not matter: all of it is forgotten.
+            // Nested tags are redundant because the whole subtree is discarded.
             self.forgets.truncate(earlier);
             self.forgets.push(self.path.clone());
         }
@@ -163,7 +163,7 @@ impl<'a> Builder<'a> {
 
     fn list(&mut self) -> Result<Value, Fault> {
         let mut items = Vec::new();
-        // Nothing can be forgotten in a list, so its items need no names of their own.
+        // `!reset` paths cannot address list items, so a placeholder segment is enough.
         self.path.push(self.item.clone());
         loop {
             let (event, at) = self.next()?;
@@ -177,7 +177,7 @@ impl<'a> Builder<'a> {
 
     fn map(&mut self) -> Result<Value, Fault> {
         let mut map = Map::new();
-        // Lines of keys that leave nothing in the map.
+        // Line numbers of `<<` and `!reset` keys, which are not stored but still count as duplicates.
         let mut gone: HashMap<Arc<str>, u32> = HashMap::new();
         let mut merged = None;
         loop {
@@ -235,7 +235,7 @@ fn scalar(text: &str, style: ScalarStyle, wish: TagAction) -> Result<Value, Caus
     }
 }
 
-/// Adds what `<<` names. The map's own keys win, and then the first map that has the key.
+/// Applies a `<<` merge key. Explicit keys take precedence, followed by the merged maps in order.
 fn merge(map: &mut Map, node: Node) -> Result<(), Fault> {
     let at = node.at;
     let sources = match node.value {

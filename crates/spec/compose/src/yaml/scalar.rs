@@ -1,5 +1,6 @@
-//! A scalar's type, as Go's YAML library decides it. It follows neither YAML 1.1 nor 1.2: `yes` is text,
-//! `017` and `0o17` are fifteen, `1_000` is a thousand, `12:30` is text, and `2024-01-02` is a date.
+//! Scalar type resolution compatible with Go's YAML library, which follows neither YAML 1.1 nor 1.2.
+//!
+//! `yes` and `12:30` are strings, `017` and `0o17` are 15, `1_000` is 1000, and `2024-01-02` is a date.
 
 use crate::error::Cause;
 use crate::tree::Value;
@@ -16,7 +17,7 @@ pub enum Tag {
 }
 
 impl Tag {
-    /// Reads the end of a `!!tag`. Other tags do not change a value.
+    /// Parses the suffix of a `!!tag`. Returns `None` for tags that have no effect.
     pub fn core(suffix: &str) -> Option<Tag> {
         Some(match suffix {
             "null" => Tag::Null,
@@ -30,7 +31,7 @@ impl Tag {
     }
 }
 
-/// Turns a scalar that has a tag into the value of that type.
+/// Parses a scalar as the type that its tag specifies.
 pub fn tagged(text: &str, tag: Tag) -> Result<Value, Cause> {
     let value = match (tag, plain(text)) {
         (Tag::Text, _) => Value::text(text),
@@ -40,12 +41,12 @@ pub fn tagged(text: &str, tag: Tag) -> Result<Value, Cause> {
         | (Tag::Int, value @ (Value::Int(_) | Value::Large(_)))
         | (Tag::Float, value @ Value::Float(_))
         | (Tag::Time, value @ Value::Time(_)) => value,
-        _ => return Err(Cause::form("a value of the type that the tag names", text)),
+        _ => return Err(Cause::form("a value that matches its YAML tag", text)),
     };
     Ok(value)
 }
 
-/// Decides the type of a scalar without quotes.
+/// Infers the type of an unquoted scalar.
 pub fn plain(text: &str) -> Value {
     let first = text.bytes().next().unwrap_or(b'~');
     match first {
@@ -77,7 +78,7 @@ fn number(text: &str) -> Option<Value> {
     whole(&digits).or_else(|| fraction(&digits))
 }
 
-/// A whole number with Go's prefixes: `0x`, `0o`, `0b`, and `0` for octal.
+/// Parses an integer with Go's base prefixes: `0x`, `0o`, `0b`, and `0` for octal.
 fn whole(text: &str) -> Option<Value> {
     let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
@@ -102,7 +103,7 @@ fn whole(text: &str) -> Option<Value> {
     Some(i64::try_from(size).map_or(Value::Large(size), Value::Int))
 }
 
-/// `[-+]? ( .d+ | d+ ( .d* )? ) ( e [-+]? d+ )?`
+/// Parses a float of the form `[-+]? ( .d+ | d+ ( .d* )? ) ( e [-+]? d+ )?`.
 fn fraction(text: &str) -> Option<Value> {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     let is_number = unsigned.starts_with(|c: char| c.is_ascii_digit())
@@ -114,7 +115,8 @@ fn fraction(text: &str) -> Option<Value> {
     text.parse().ok().filter(|value: &f64| value.is_finite()).map(Value::Float)
 }
 
-/// `2006-1-2`, alone or with a time behind `T`, `t` or a space.
+/// Returns whether `text` is a date such as `2006-1-2`, optionally followed by `T`, `t` or a space and a
+/// time.
 fn is_time(text: &str) -> bool {
     let mut parts = text.splitn(3, '-');
     let (Some(year), Some(month), Some(rest)) = (parts.next(), parts.next(), parts.next()) else {
@@ -129,7 +131,8 @@ fn is_time(text: &str) -> bool {
     is_year && number(month, 12) && number(day, 31) && (time.is_empty() || is_clock(time))
 }
 
-/// `T15:4:5.999`, with an offset such as `Z` or `+01:00`; behind a space the offset may be missing.
+/// Returns whether `text` is a time such as `T15:4:5.999` with an offset (`Z`, `+01:00`). The offset is
+/// optional after a space separator.
 fn is_clock(text: &str) -> bool {
     let Some(clock) = text.strip_prefix(['T', 't', ' ']) else { return false };
     let end = clock.find(['Z', '+', '-']).unwrap_or(clock.len());

@@ -1,18 +1,19 @@
-//! A case is a small project in a text file: its files, the arguments, and what docker compose says to it.
+//! Format of the recorded test cases. Each holds a small project, command-line arguments and the output of
+//! Docker Compose.
 //!
 //! ```text
-//! === a sentence that says what the case shows
+//! === title of the case
 //! $ --profile dev config --format json
 //! --- compose.yaml
 //! services: …
 //! --- environment
 //! NAME=value
 //! --- differs
-//! why Gantry gives another answer on purpose
+//! reason why Gantry's output differs intentionally
 //! --- docker
-//! the recorded output, or `refused: ` and the message
+//! recorded output, or `refused: ` and the error message
 //! --- gantry
-//! the answer of Gantry, if it is an error or differs
+//! Gantry's output, if it is an error or differs
 //! ```
 
 use gantry_compose::{
@@ -20,15 +21,15 @@ use gantry_compose::{
 };
 use std::collections::BTreeMap;
 
-/// The home of the user, in whose folder `project` the files of a case are.
+/// Simulated home directory. The files of a case are in its `project` subdirectory.
 pub const HOME: &str = "/home/me";
 
-/// One project and its answers.
+/// A test project with its expected outputs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Case {
     pub title: String,
     pub arguments: Vec<String>,
-    /// Files by their path in the project's folder, and the sections with special names.
+    /// Project files by relative path, plus the special sections.
     pub sections: Vec<(String, String)>,
 }
 
@@ -69,7 +70,7 @@ pub fn parse(text: &str) -> Vec<Case> {
     cases
 }
 
-/// The machine of a case.
+/// Serves the case's files and environment to the loader.
 impl Host for Case {
     fn read(&self, path: &str) -> Result<Vec<u8>, ReadError> {
         let Some(name) = path.strip_prefix(&format!("{HOME}/project/")) else {
@@ -89,7 +90,7 @@ impl Host for Case {
     }
 }
 
-/// What a case asks for.
+/// Parsed command-line arguments of a case.
 #[derive(Default)]
 struct Question {
     request: Request,
@@ -130,7 +131,7 @@ fn question(case: &Case) -> Question {
     question
 }
 
-/// Answers a case as the command line would.
+/// Produces the output that the CLI would print for a case.
 pub fn answer(case: &Case) -> Result<String, Error> {
     let question = question(case);
     if question.raw || question.list.as_deref() == Some("variables") {
@@ -178,7 +179,7 @@ fn lines(project: &Project, list: &str) -> String {
     }
 }
 
-/// Whether the answer is lines in any order, and no document.
+/// Returns whether the output is an unordered list of lines rather than a document.
 pub fn is_list(case: &Case) -> bool {
     let lists = [
         "services",

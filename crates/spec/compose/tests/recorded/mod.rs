@@ -1,4 +1,4 @@
-//! The recorded cases: each answer of docker compose 2.40.3 is compared with ours, as a document.
+//! Compares Gantry's output structurally with the recorded output of Docker Compose 2.40.3.
 
 mod case;
 
@@ -35,7 +35,7 @@ fn is_same(case: &Case, expected: &str, found: &str) -> bool {
     found.is_some() && expected == found
 }
 
-/// What is wrong with our answer, if anything.
+/// Describes the mismatch between the expected and actual output, if any.
 fn warning(case: &Case) -> Option<String> {
     let found = answer(case).map_err(|error| format!("refused: {error}\n"));
     let docker = case.section("docker").unwrap_or_default();
@@ -69,7 +69,7 @@ fn a_case_that_differs_from_docker_says_why() {
     }
 }
 
-/// Takes the lines of all files away, one after the other, and gives each key another type.
+/// Mutates each line of each file by deleting it or changing the type of its value.
 #[test]
 fn no_broken_file_makes_it_panic() {
     for (_, case) in cases() {
