@@ -1,6 +1,6 @@
-//! A boolean is a word that Go reads as true or false.
+//! Go-compatible boolean parsing.
 
-/// Reads `true`, `1`, `F` and their like.
+/// Parses a boolean like Go's `strconv.ParseBool`.
 pub fn parse(word: &str) -> Option<bool> {
     match word {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),

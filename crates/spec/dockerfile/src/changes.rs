@@ -10,7 +10,7 @@ use crate::plan::Plan;
 use gantry_model::container::ProcessConfig;
 use gantry_model::platform::Platform;
 
-/// A change that can't be applied.
+/// Error from applying a `--change` instruction.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
     /// The instruction is valid only in a build.
@@ -21,7 +21,7 @@ pub enum ChangeError {
     Invalid {
         /// The instruction's first line, shortened.
         change: String,
-        /// What is wrong with it.
+        /// The parse or evaluation error.
         #[source]
         source: Problem,
     },
@@ -29,9 +29,10 @@ pub enum ChangeError {
 
 /// Returns the configuration with Dockerfile instructions applied to it.
 ///
-/// The changes are lines of one file, so a trailing backslash continues in the next change. Docker allows `CMD`,
-/// `ENTRYPOINT`, `ENV`, `EXPOSE`, `HEALTHCHECK`, `LABEL`, `ONBUILD`, `STOPSIGNAL`, `USER`, `VOLUME` and `WORKDIR`.
-/// Unlike a build, this adds no default `PATH`, and keeps existing `ONBUILD` triggers instead of running them.
+/// The changes are lines of one file, so a trailing backslash continues in the next change. Docker allows
+/// `CMD`, `ENTRYPOINT`, `ENV`, `EXPOSE`, `HEALTHCHECK`, `LABEL`, `ONBUILD`, `STOPSIGNAL`, `USER`, `VOLUME`
+/// and `WORKDIR`. Unlike a build, this adds no default `PATH`, and keeps existing `ONBUILD` triggers instead
+/// of running them.
 ///
 /// # Errors
 /// Fails on any other instruction, on a syntax error, and if a variable can't be expanded.

@@ -1,6 +1,6 @@
-//! An error says why a Dockerfile cannot be built, and which of its lines are to blame.
+//! Dockerfile errors with their source lines.
 //!
-//! Messages are those of BuildKit, because people search for them.
+//! Messages match BuildKit's so that users can search for them.
 
 mod build;
 mod instruction;
@@ -13,47 +13,48 @@ pub use word::{InvalidWord, SubstitutionError};
 use crate::source::{Lines, excerpt};
 use std::fmt;
 
-/// Why a Dockerfile cannot be built.
+/// Error from parsing, planning or evaluating a Dockerfile.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
-    /// What is wrong.
+    /// The specific problem.
     pub problem: Problem,
-    /// Where, if it is at one place.
+    /// Source lines, or `None` if the error has no single location.
     pub lines: Option<Lines>,
 }
 
-/// What is wrong with a Dockerfile.
+/// Category and details of a Dockerfile error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
-    /// The file as a whole.
+    /// A file-level error.
     #[error(transparent)]
     File(#[from] InvalidFile),
-    /// An instruction's form.
+    /// A syntax error in an instruction.
     #[error(transparent)]
     Instruction(#[from] InvalidInstruction),
-    /// A word whose variables cannot be replaced.
+    /// A variable expansion error.
     #[error(transparent)]
     Word(#[from] InvalidWord),
-    /// What the stages ask of each other.
+    /// An error in resolving stages.
     #[error(transparent)]
     Plan(#[from] InvalidPlan),
-    /// What an instruction means, now that its variables are known.
+    /// An instruction that is invalid after variable expansion.
     #[error(transparent)]
     Step(#[from] InvalidStep),
 }
 
 impl Error {
-    /// A problem at these lines.
+    /// Creates an error located at `lines`.
     pub fn at(lines: Lines, problem: impl Into<Problem>) -> Error {
         Error { problem: problem.into(), lines: Some(lines) }
     }
 
-    /// A problem that is at no single place.
+    /// Creates an error without a location.
     pub fn new(problem: impl Into<Problem>) -> Error {
         Error { problem: problem.into(), lines: None }
     }
 
-    /// The lines to blame, as BuildKit shows them; empty if there are none. `text` is the whole file.
+    /// Renders the offending lines of the Dockerfile `text` in BuildKit's format. Returns an empty string if
+    /// there is no location.
     pub fn excerpt(&self, file: &str, text: &str) -> String {
         self.lines.map_or_else(String::new, |lines| excerpt(file, text, lines))
     }
@@ -74,7 +75,7 @@ impl std::error::Error for Error {
     }
 }
 
-/// The beginning of a text of the user, short enough for a message.
+/// Truncates user input for inclusion in a message.
 pub(crate) fn shown(text: &str) -> String {
     const MAX_DISPLAYED_LEN: usize = 300;
     match text.char_indices().nth(MAX_DISPLAYED_LEN) {

@@ -1,4 +1,4 @@
-//! To evaluate a stage is to turn its instructions into steps, given what it begins with.
+//! Stage evaluation: converts instructions to build steps, starting from the base image's config.
 
 mod configure;
 mod copy;
@@ -25,29 +25,30 @@ use state::State;
 use std::collections::HashMap;
 use title::Titles;
 
-/// A stage as steps. The history of its image is that of what it begins with, and then that of the steps.
+/// The steps and resulting image config of a stage. The image history is the base's history followed by that
+/// of the steps.
 #[derive(Debug, Clone)]
 pub struct EvaluatedStage {
-    /// The stage.
+    /// ID of the evaluated stage.
     pub stage: StageId,
-    /// What is to be done, in order.
+    /// Build steps in execution order.
     pub steps: Vec<Step>,
-    /// Where it begins.
+    /// Base of the stage.
     pub from: Source,
-    /// How users see the step that makes the base image available; empty if the stage begins with another or with nothing.
+    /// Progress title of the `FROM` step. Empty if the base is another stage or `scratch`.
     pub from_title: String,
-    /// How containers of its image run.
+    /// Runtime config of the resulting image.
     pub program: ProcessConfig,
     /// The image's author.
     pub author: Option<String>,
-    /// What it is built for. It is the target platform, unless `FROM --platform` says otherwise.
+    /// Platform of the stage: `FROM --platform` if set, otherwise the target platform.
     pub platform: Platform,
-    /// A `CMD` of this Dockerfile holds. Docker then writes `ArgsEscaped` into the image's configuration.
+    /// Whether this Dockerfile sets `CMD`, in which case Docker sets `ArgsEscaped` in the image config.
     pub has_own_cmd: bool,
     state: State,
 }
 
-/// Evaluates a stage; `below` is the one that it begins with.
+/// Evaluates a stage. `below` is its parent stage, if it has one.
 pub(crate) fn stage(
     (global_scope, planned): (&GlobalScope, &PlannedStage),
     stage: StageId,
@@ -89,7 +90,8 @@ pub(crate) fn stage(
     Ok(evaluator.finish(from_title))
 }
 
-/// What a stage consists of, and whether it comes from `ONBUILD`. A named context stands for all of it.
+/// Returns a stage's instructions, each flagged if it is an `ONBUILD` trigger. A stage replaced by a named
+/// context has none.
 fn instructions<'a>(
     global_scope: &'a GlobalScope,
     planned: &'a PlannedStage,
@@ -102,14 +104,14 @@ fn instructions<'a>(
     planned.triggers.iter().map(|trigger| (trigger, true)).chain(own).collect()
 }
 
-/// A stage while it is evaluated.
+/// Working state for evaluating one stage.
 struct Evaluator<'a> {
     global_scope: &'a GlobalScope,
     planned: &'a PlannedStage,
     stage: StageId,
     state: State,
     titles: Titles,
-    /// Where instructions stand that should be there once.
+    /// Last location of each instruction that should appear only once per stage.
     last: HashMap<&'static str, Lines>,
     steps: Vec<Step>,
     budget: &'a mut Budget,
@@ -144,7 +146,7 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// Replaces the variables of an argument.
+    /// Expands variables and quotes in an argument.
     fn word(&mut self, word: &str, written: &SourceText) -> Result<String, Error> {
         self.expanded(word, self.global_scope.file.escape, Style::Word, written)
     }
@@ -165,7 +167,7 @@ impl Evaluator<'_> {
         let found = found.map_err(|problem| Error::at(written.lines, problem))?;
         self.budget.spend(found.cost)?;
         for name in &found.unknown {
-            // `ARG X` without a value declares it all the same.
+            // `ARG X` declares the variable even without a value.
             if self.state.arguments.get(name).is_none() && !configure::is_for_builder(name) {
                 self.linter.warn(Rule::UndefinedVar, written, || {
                     let hint = suggest::nearest(name, variables.names()).0;
@@ -177,7 +179,7 @@ impl Evaluator<'_> {
         Ok(found.text)
     }
 
-    /// How users see a step.
+    /// Returns the progress title of the next step.
     fn title(&mut self, written: &SourceText) -> Result<String, Error> {
         let variables = &self.state.variables;
         let escape = self.global_scope.file.escape;
@@ -210,7 +212,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// A problem with an instruction.
+/// Creates an error located at an instruction.
 fn fail(written: &SourceText, problem: impl Into<Problem>) -> Error {
     Error::at(written.lines, problem)
 }

@@ -1,4 +1,4 @@
-//! To expand a word is to replace its variables and to take its quotes away, nearly as a shell does.
+//! Shell-like variable expansion and quote removal.
 
 mod pattern;
 
@@ -8,40 +8,44 @@ use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// `${A:-${B:-…}}` may go so deep.
+/// Maximum nesting depth of `${A:-${B:-…}}`.
 const MAX_DEPTH: usize = 50;
-/// No word grows beyond this, whatever its variables hold.
+/// Maximum size of an expanded word, in bytes.
 const MAX_WORD_LEN: usize = 64 << 20;
 
-/// How a word is read.
+/// Treatment of quotes and undefined variables during expansion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Style {
-    /// Quotes go away, unknown variables are empty: the arguments of instructions.
+    /// Removes quotes and expands undefined variables to empty strings. Used for instruction arguments.
     Word,
-    /// Quotes are characters: the text of a heredoc.
+    /// Treats quotes as literal characters. Used for heredocs.
     Text,
-    /// Quotes and unknown variables stay: a command, as users see it while it runs.
+    /// Preserves quotes and undefined variables. Used for progress output.
     Shown,
 }
 
-/// A word whose variables are replaced.
+/// Result of expanding a word.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Expanded {
-    /// The result.
+    /// The expanded string.
     pub text: String,
-    /// Variables that were found.
+    /// Referenced variables that were defined.
     pub known: BTreeSet<String>,
-    /// Variables that were not.
+    /// Referenced variables that were undefined.
     pub unknown: BTreeSet<String>,
-    /// How much work it was: bytes that were copied, steps of patterns.
+    /// Work done, as bytes copied plus pattern-matching steps.
     pub cost: usize,
 }
 
-/// Replaces the variables of a word: `$V`, `${V}`, `${V:-x}`, `${V-x}`, `${V:+x}`, `${V+x}`, `${V:?m}`, `${V?m}`, `${V#p}`,
-/// `${V##p}`, `${V%p}`, `${V%%p}`, `${V/p/r}`, `${V//p/r}`.
+/// Expands the variables in a word.
+///
+/// Supports `$V`, `${V}`, `${V:-x}`, `${V-x}`, `${V:+x}`, `${V+x}`, `${V:?m}`, `${V?m}`, `${V#p}`, `${V##p}`,
+/// `${V%p}`, `${V%%p}`, `${V/p/r}` and `${V//p/r}`.
 ///
 /// # Errors
-/// If quotes or braces are open, a modifier is unknown, or a required variable is missing.
+///
+/// Fails if a quote or brace is unclosed, a modifier or pattern is invalid, a required variable is unset, or
+/// a size or nesting limit is exceeded.
 pub fn expand<'a>(
     word: &str,
     escape: char,
@@ -72,7 +76,8 @@ struct Lexer<'w, 'a> {
 type Text = Result<String, SubstitutionError>;
 
 impl<'a> Lexer<'_, 'a> {
-    /// Reads up to a character outside of quotes, or to the end. In patterns escapes stay.
+    /// Expands input up to an unquoted `stop` character or the end. `keeps_escapes` preserves escapes for use
+    /// in patterns.
     fn until(&mut self, stop: Option<char>, keeps_escapes: bool) -> Text {
         let mut text = String::new();
         while let Some(c) = self.chars.next() {
@@ -122,7 +127,8 @@ impl<'a> Lexer<'_, 'a> {
                 Some(c) if c == self.escape => {
                     let escape = self.escape;
                     let escaped = self.chars.next_if(|next| matches!(next, '"' | '$') || *next == escape);
-                    // Before any other character the escape is a character itself, but not at the end.
+                    // The escape character is literal before any other character, and is dropped at the end
+                    // of the input.
                     let stays = keeps_escapes || escaped.is_none() && self.chars.peek().is_some();
                     text.extend(stays.then_some(c));
                     text.extend(escaped);
@@ -134,7 +140,7 @@ impl<'a> Lexer<'_, 'a> {
         Ok(())
     }
 
-    /// Reads what follows a `$`.
+    /// Expands the expression after `$`.
     fn dollar(&mut self) -> Text {
         if self.chars.next_if_eq(&'{').is_some() {
             self.depth += 1;
@@ -152,7 +158,7 @@ impl<'a> Lexer<'_, 'a> {
         }
     }
 
-    /// Reads what follows `${`.
+    /// Expands the expression after `${`.
     fn braces(&mut self) -> Text {
         match self.chars.peek() {
             None => return Err(SubstitutionError::OpenBrace),
@@ -177,7 +183,7 @@ impl<'a> Lexer<'_, 'a> {
         }
     }
 
-    /// `${V-x}`, `${V+x}`, `${V?x}`, and with a colon, for which an empty variable is none.
+    /// Expands `${V-x}`, `${V+x}` and `${V?x}`. Their colon forms treat an empty value as unset.
     fn choice(&mut self, name: &str, operator: char, empty_is_unset: bool) -> Text {
         let word = self.until(Some('}'), false)?;
         let value = self.get(name)?;
@@ -200,7 +206,7 @@ impl<'a> Lexer<'_, 'a> {
         }
     }
 
-    /// `${V#p}`, `${V##p}`, `${V%p}`, `${V%%p}`.
+    /// Expands prefix and suffix removal: `${V#p}`, `${V##p}`, `${V%p}` and `${V%%p}`.
     fn trimmed(&mut self, name: &str, operator: char) -> Text {
         let reach = self.chars.next_if_eq(&operator).map_or(Greediness::Shortest, |_| Greediness::Longest);
         let word = self.until(Some('}'), true)?;
@@ -212,7 +218,7 @@ impl<'a> Lexer<'_, 'a> {
         pattern::trim(value, &word, end, reach, &mut self.grown)
     }
 
-    /// `${V/p/r}`, `${V//p/r}`.
+    /// Expands pattern replacement: `${V/p/r}` and `${V//p/r}`.
     fn replaced(&mut self, name: &str) -> Text {
         let all = self.chars.next_if_eq(&'/').is_some();
         let word = self.until(Some('/'), true)?;
@@ -226,12 +232,12 @@ impl<'a> Lexer<'_, 'a> {
         Ok(text)
     }
 
-    /// What an unknown variable becomes.
+    /// Returns the expansion of an undefined variable in the current style.
     fn untouched(&self, written: String) -> String {
         if self.style == Style::Shown { written } else { String::new() }
     }
 
-    /// Reads a name. A number or a special parameter of a shell is one, too.
+    /// Reads a variable name, positional parameter or special shell parameter.
     fn name(&mut self) -> String {
         let mut name = String::new();
         if let Some(special) = self.chars.next_if(|c| matches!(c, '@' | '*' | '#' | '?' | '-' | '$' | '!')) {

@@ -1,34 +1,37 @@
-//! A git source is a URL that names a repository, what to check out, and which folder of it.
+//! Parses Git URLs into a repository, ref and subdirectory.
 
 use crate::boolean;
 use crate::error::{InvalidGitQuery, InvalidStep, shown};
 use crate::path;
 use gantry_model::url::without_secrets;
 
-/// What `ADD` takes from a git repository.
+/// A Git source of `ADD`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Git {
-    /// The repository's URL, without what stands behind `?` and `#`.
+    /// Repository URL without query and fragment.
     pub remote: String,
-    /// A branch, a tag or a commit; none: the repository's default branch.
+    /// Branch, tag or commit, or `None` for the default branch.
     pub reference: Option<String>,
-    /// A folder in it; none: all of it.
+    /// Subdirectory to use, or `None` for the whole repository.
     pub dir: Option<String>,
-    /// The commit that it must be, or how that begins.
+    /// Expected commit hash or hash prefix.
     pub checksum: Option<String>,
-    /// Whether `.git` comes along; none: it was not said.
+    /// Whether to keep the `.git` directory, or `None` if unspecified.
     pub keeps_git_dir: Option<bool>,
-    /// Submodules are left out.
+    /// Whether to skip submodules.
     pub skips_submodules: bool,
-    /// Files get the time of the commit.
+    /// Whether to set file modification times to the commit time.
     pub has_commit_time: bool,
 }
 
 impl Git {
-    /// Reads a URL. What is no git source is `None`: over HTTP, a repository's path ends in `.git`.
+    /// Parses a Git URL, returning `None` for other sources. HTTP(S) URLs qualify only if their path ends in
+    /// `.git`.
     ///
     /// # Errors
-    /// If it is one, and its query cannot be understood.
+    ///
+    /// Returns [`InvalidStep::Git`] if a query parameter is unknown, has an invalid value or conflicts with
+    /// another.
     pub fn parse(url: &str) -> Result<Option<Git>, InvalidStep> {
         let (rest, fragment) = url.split_once('#').unwrap_or((url, ""));
         let (remote, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -56,7 +59,7 @@ impl Git {
         match key {
             "keep-git-dir" => self.keeps_git_dir = Some(switch(&value)?),
             "submodules" => self.skips_submodules = !switch(&value)?,
-            // It only says how to fetch: the result is the same.
+            // Ignored because it does not affect the checked-out files.
             "fetch-by-commit" => drop(switch(&value)?),
             _ if value.is_empty() => return Err(InvalidGitQuery::MissingValue(shown(key))),
             "ref" => agree("ref", &mut self.reference, value)?,
@@ -73,12 +76,12 @@ impl Git {
     }
 }
 
-/// Whether a source of `ADD` is fetched over HTTP as a single file. Ask [`Git::parse`] first.
+/// Returns whether a source is an HTTP(S) URL. Call [`Git::parse`] first to rule out repositories.
 pub(crate) fn is_http(source: &str) -> bool {
     source.starts_with("http://") || source.starts_with("https://")
 }
 
-/// The name of the file that a URL gives.
+/// Derives the download file name from a URL.
 pub(crate) fn file_name(url: &str) -> String {
     let path = url.split(['?', '#']).next().unwrap_or_default();
     let path = path.split_once("://").map_or(path, |(_, rest)| rest);
@@ -93,7 +96,7 @@ fn is_repository(remote: &str) -> bool {
             _ => false,
         };
     }
-    // The form of scp: user@host:path.
+    // scp-style syntax: user@host:path.
     let is_word = |text: &str, more: &[char]| {
         !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || more.contains(&c))
     };
@@ -121,7 +124,7 @@ fn agree(key: &'static str, old: &mut Option<String>, new: String) -> Result<(),
     }
 }
 
-/// Resolves `%20` and `+` of a query.
+/// Decodes percent escapes and `+` in a query component.
 fn decoded(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

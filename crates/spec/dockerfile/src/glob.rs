@@ -1,55 +1,60 @@
-//! A glob is a pattern of Go's `filepath.Match`: `*` and `?` stay within one part of a path, `[…]` is a choice of characters.
+//! Glob patterns compatible with Go's `filepath.Match`. `*` and `?` do not match `/`, and `[…]` is a
+//! character class.
 
 use crate::path;
 
-/// Longer patterns match no path that a kernel accepts.
+/// Maximum pattern length in bytes, matching the kernel's path length limit.
 const MAX_PATTERN_LEN: usize = 4096;
 
-/// A text is no pattern.
+/// Error for a malformed glob pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("syntax error in pattern {0:?}")]
 pub struct InvalidPattern(pub String);
 
-/// A part of a pattern.
+/// An element of a compiled pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Part {
-    /// This character.
+    /// A literal character.
     Char(char),
     /// Any character but `/`.
     One,
-    /// A character within one of these ranges, or outside of all.
+    /// A character class, optionally negated.
     Class { ranges: Vec<(char, char)>, is_negated: bool },
-    /// Any text without `/`.
+    /// Any string without `/`.
     Any,
-    /// Any text.
+    /// Any string, including `/`.
     Rest,
-    /// Any folders, or none: the first of two parts.
+    /// Start of `**/`, which matches zero or more directories. Always followed by `Within`.
     Dirs,
-    /// Within those folders: any text that ends in `/`.
+    /// Body of `**/`: any string that ends in `/`.
     Within,
 }
 
-/// What `**` means.
+/// Interpretation of `**`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DoubleStar {
     /// The same as `*`.
     Star,
-    /// Any folders, as in `.dockerignore`.
+    /// Any number of directories, as in `.dockerignore`.
     Dirs,
 }
 
-/// A pattern that is ready to match.
+/// A compiled glob pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Glob {
     parts: Vec<Part>,
-    /// The characters before the first wildcard, which sort most paths out.
+    /// Literal prefix, used to reject most paths quickly.
     head: String,
-    /// Those behind the last.
+    /// Literal suffix after the last wildcard.
     tail: String,
 }
 
 impl Glob {
-    /// Reads a pattern. A backslash protects the character behind it.
+    /// Compiles a pattern. A backslash escapes the next character.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a malformed character class, a trailing backslash or a pattern longer than 4096 bytes.
     pub fn parse(pattern: &str) -> Result<Glob, InvalidPattern> {
         Glob::with(pattern, DoubleStar::Star)
     }
@@ -67,19 +72,19 @@ impl Glob {
         Ok(Glob { parts, head, tail: tail.into_iter().collect() })
     }
 
-    /// Whether the whole text matches.
+    /// Returns whether the pattern matches all of `text`.
     pub fn matches(&self, text: &str) -> bool {
         text.starts_with(&self.head)
             && text.ends_with(&self.tail)
             && self.run(text).is_some_and(|places| places[self.parts.len()])
     }
 
-    /// Whether something that begins with this text can match.
+    /// Returns whether a longer string that starts with `text` could match.
     pub(crate) fn can_begin(&self, text: &str) -> bool {
         self.run(text).is_some_and(|places| places[..self.parts.len()].contains(&true))
     }
 
-    /// Follows all ways through the pattern at once; tells where they are at the end.
+    /// Runs the pattern as an NFA and returns the active states, or `None` if there are none.
     fn run(&self, text: &str) -> Option<Vec<bool>> {
         let mut places = vec![false; self.parts.len() + 1];
         let mut next = places.clone();
@@ -100,7 +105,7 @@ impl Glob {
         Some(places)
     }
 
-    /// Adds the places that no character parts from those that are there.
+    /// Extends the active states to their epsilon closure.
     fn close(&self, places: &mut [bool], first: usize) {
         for place in first..self.parts.len() {
             if places[place] {
@@ -115,7 +120,7 @@ impl Glob {
 }
 
 impl Part {
-    /// Whether a character leaves the way at this part, and whether it leads behind it.
+    /// Returns the NFA transitions for `c` as `(stays, advances)`.
     fn take(&self, c: char) -> (bool, bool) {
         match self {
             Part::Char(wanted) => (false, *wanted == c),
@@ -154,7 +159,7 @@ fn parts(pattern: &str, double_star: DoubleStar) -> Option<Vec<Part>> {
     Some(parts)
 }
 
-/// Reads what follows `[`.
+/// Parses a character class after its opening `[`.
 fn class(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Option<Part> {
     let is_negated = chars.next_if_eq(&'^').is_some();
     let mut ranges = Vec::new();
@@ -181,7 +186,7 @@ fn class(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Option<Part> {
     }
 }
 
-/// Whether a path has wildcards.
+/// Returns whether a path contains unescaped wildcards.
 pub fn has_wildcards(path: &str) -> bool {
     wildcard(path).is_some()
 }
@@ -198,21 +203,25 @@ fn wildcard(path: &str) -> Option<usize> {
     None
 }
 
-/// A source with wildcards: a folder that has none, and a pattern for what is beneath.
+/// A wildcard source, split into a literal base directory and a pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wildcard {
-    /// The whole source, from the root.
+    /// The complete absolute source path.
     pub path: String,
-    /// Where to look, from the root.
+    /// Absolute directory to search.
     pub dir: String,
-    /// What the paths beneath it must match. Files whose names begin with a dot match as others do.
+    /// Pattern for paths relative to `dir`. Dotfiles are not treated specially.
     pub pattern: Glob,
-    /// How many parts a path beneath has if it matches: one more than the pattern has slashes.
+    /// Number of components in a matching relative path.
     pub depth: usize,
 }
 
 impl Wildcard {
-    /// Splits a path from the root; none if it has no wildcards.
+    /// Splits an absolute path at its first wildcard component. Returns `None` if it has no wildcards.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the wildcard part is not a valid pattern (see [`Glob::parse`]).
     pub fn parse(path: &str) -> Result<Option<Wildcard>, InvalidPattern> {
         let Some(first) = wildcard(path) else { return Ok(None) };
         let split = path[..first].rfind('/').map_or(0, |slash| slash + 1);
@@ -226,7 +235,7 @@ impl Wildcard {
     }
 }
 
-/// The path that a source without wildcards means: without the backslashes that protect characters.
+/// Removes backslash escapes from a path without wildcards.
 pub fn unescaped(path: &str) -> String {
     let mut chars = path.chars();
     let mut plain = String::with_capacity(path.len());

@@ -1,4 +1,4 @@
-//! The global scope is what all stages of a build see: the file, the options, the global arguments and each other's names.
+//! State shared by all stages of a build: the Dockerfile, options, global arguments and stage names.
 
 mod globals;
 
@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 const SCRATCH: &str = "scratch";
 
-/// What all stages of a build see.
+/// Build-wide state that is visible to all stages.
 #[derive(Debug)]
 pub(crate) struct GlobalScope {
     pub file: Arc<Dockerfile>,
@@ -29,7 +29,7 @@ pub(crate) struct GlobalScope {
     pub epoch: Option<Timestamp>,
     /// Stages by name, in the order of the file.
     pub names: HashMap<String, Vec<StageId>>,
-    /// `ARG` above the first `FROM`, with a value or without.
+    /// Names of all `ARG`s before the first `FROM`, including those without a value.
     declared: HashSet<String>,
     defaults: Option<Variables>,
 }
@@ -38,13 +38,13 @@ pub(crate) struct GlobalScope {
 #[derive(Debug)]
 pub(crate) struct PlannedStage {
     pub from: Source,
-    /// A named context has this stage's name and stands in its place.
+    /// Whether a named context with the same name overrides this stage.
     pub is_replaced: bool,
     pub platform: Platform,
     pub is_needed: bool,
     /// Whether `PATH` gets a default value if the base has none.
     pub adds_default_path: bool,
-    /// What `ONBUILD` of the base says.
+    /// `ONBUILD` triggers inherited from the base.
     pub triggers: Vec<Instruction>,
     pub base: Option<Base>,
 }
@@ -69,17 +69,17 @@ impl GlobalScope {
         Ok(GlobalScope { file, options, globals, proxies, epoch, names, declared, defaults })
     }
 
-    /// A stage's name, or `stage-N`.
+    /// Returns a stage's name, or `stage-N` if it is unnamed.
     pub fn name(&self, stage: StageId) -> String {
         self.file.stages[stage.0].name().unwrap_or_else(|| format!("stage-{}", stage.0))
     }
 
-    /// Whether a stage is the one that is built.
+    /// Returns whether `stage` is the build target.
     pub fn is_target(&self, stage: StageId) -> bool {
         self.target().is_ok_and(|target| target == stage)
     }
 
-    /// The stage that is built.
+    /// Resolves the target stage, which defaults to the last one.
     pub fn target(&self) -> Result<StageId, Error> {
         let last = StageId(self.file.stages.len().saturating_sub(1));
         let Some(name) = self.options.target.as_ref().filter(|name| !name.is_empty()) else {
@@ -92,7 +92,7 @@ impl GlobalScope {
         })
     }
 
-    /// Finds out where each stage begins.
+    /// Resolves the base and platform of each stage.
     pub fn stages(&self, budget: &mut Budget, linter: &mut Linter) -> Result<Vec<PlannedStage>, Error> {
         let stages = self.file.stages.iter().enumerate();
         stages
@@ -123,7 +123,7 @@ impl GlobalScope {
             .collect()
     }
 
-    /// What `FROM` means: an earlier stage, nothing, a named context or an image.
+    /// Resolves a `FROM` name to an earlier stage, `scratch`, a named context or an image.
     fn base(&self, name: &str, stage: StageId, platform: &Platform) -> Result<Source, InvalidPlan> {
         match self.earlier(name, stage) {
             Some(base) => Ok(Source::Stage(base)),
@@ -131,7 +131,7 @@ impl GlobalScope {
         }
     }
 
-    /// What `--from` means in a stage. Here a stage may be named by its number, and in any letters.
+    /// Resolves a `--from` value. Unlike `FROM`, it accepts stage indexes and case-insensitive stage names.
     pub fn source(&self, name: &str, stage: StageId) -> Result<Source, InvalidPlan> {
         let plain = expand(name, self.file.escape, Style::Word, &|_| None);
         if plain.map_or(true, |plain| plain.text != name) {
@@ -156,7 +156,7 @@ impl GlobalScope {
         }
     }
 
-    /// The last stage of this name before another one.
+    /// Returns the last stage called `name` that precedes `stage`.
     fn earlier(&self, name: &str, stage: StageId) -> Option<StageId> {
         let all = self.names.get(name)?;
         all[..all.partition_point(|one| *one < stage)].last().copied()
@@ -175,7 +175,7 @@ impl GlobalScope {
         }
     }
 
-    /// The named context that stands in the place of a stage or an image.
+    /// Returns the named context that overrides a stage or image, if any.
     fn context(&self, name: &str, platform: &Platform) -> Option<String> {
         if self.options.contexts.is_empty() || matches!(name, SCRATCH | "context") {
             return None;
@@ -200,7 +200,8 @@ impl GlobalScope {
         if is_target && value.unknown.is_empty() && value.known.iter().eq(["TARGETPLATFORM"]) {
             let message = || {
                 format!(
-                    "Setting platform to predefined {written} in FROM is redundant as this is the default behavior"
+                    "Setting platform to predefined {written} in FROM is redundant as this is the default \
+                     behavior"
                 )
             };
             linter.warn(Rule::RedundantTargetPlatform, &stage.written, message);
@@ -214,7 +215,7 @@ impl GlobalScope {
         Ok(platform)
     }
 
-    /// Replaces global arguments, which are all that `FROM` knows.
+    /// Expands a word in `FROM`, where only global arguments are in scope.
     fn global(
         &self,
         word: &str,
@@ -233,7 +234,7 @@ impl GlobalScope {
         Ok(found)
     }
 
-    /// An image should have a name even if nobody gives build arguments.
+    /// Warns if the base image name is invalid with the default build arguments.
     fn default_base(&self, stage: &Stage, budget: &mut Budget, linter: &mut Linter) -> Result<(), Error> {
         let Some(defaults) = &self.defaults else { return Ok(()) };
         let base = &stage.from.base;

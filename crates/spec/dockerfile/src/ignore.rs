@@ -1,12 +1,12 @@
-//! Patterns say which files of a folder are meant: by `.dockerignore` and `--exclude` those that do not count.
+//! Pattern lists for `.dockerignore` and `--exclude`.
 //!
-//! Patterns stand for paths from the root of that folder, and for everything beneath a path that matches. The last pattern that
-//! matches decides; one with `!` takes a file back in.
+//! Patterns are relative to the root directory, and matching a directory also matches its contents. The last
+//! matching pattern wins, and a `!` prefix re-includes a path.
 
 use crate::glob::{DoubleStar, Glob, InvalidPattern};
 use crate::path;
 
-/// A list of patterns, in order.
+/// An ordered list of ignore patterns.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Patterns {
     patterns: Vec<Pattern>,
@@ -19,32 +19,33 @@ struct Pattern {
     form: Form,
 }
 
-/// Most patterns need no wildcards.
+/// Matching strategy, with fast paths for common patterns that do not need a full glob.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Form {
     Exact,
-    /// `a/**`: paths that begin so.
+    /// Prefix match, as in `a/**`.
     Begin(String),
-    /// `**a`: paths that end so.
+    /// Suffix match, as in `**a`.
     End(String),
-    /// `**/a`: this name in any folder.
+    /// A name in any directory, as in `**/a`.
     Name(String),
     Glob(Glob),
 }
 
-/// What the patterns say about a folder. It saves the work of asking again for each file in it.
+/// Cached match results for a directory, reused for each of its entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DirMatch {
-    /// The folder itself matches.
+    /// Whether the directory itself matches.
     pub is_matched: bool,
     matched: Vec<bool>,
 }
 
 impl Patterns {
-    /// Reads a `.dockerignore`.
+    /// Parses the contents of a `.dockerignore` file.
     ///
     /// # Errors
-    /// A pattern whose brackets are open, or `!` alone.
+    ///
+    /// Fails if a pattern is not a valid glob or consists only of `!`.
     pub fn read(text: &[u8]) -> Result<Patterns, InvalidPattern> {
         let text = String::from_utf8_lossy(text);
         let lines = text.strip_prefix('\u{feff}').unwrap_or(&text).lines();
@@ -59,7 +60,11 @@ impl Patterns {
         }))
     }
 
-    /// Patterns as `--exclude` has them.
+    /// Compiles a list of patterns, such as `--exclude` values.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a pattern is not a valid glob or consists only of `!`.
     pub fn new<P: AsRef<str>>(patterns: impl IntoIterator<Item = P>) -> Result<Patterns, InvalidPattern> {
         let mut list = Vec::new();
         for pattern in patterns {
@@ -71,22 +76,23 @@ impl Patterns {
         Ok(Patterns { patterns: list })
     }
 
-    /// The patterns, clean, as a client of BuildKit's file sync wants them.
+    /// Returns the normalized patterns in the form that BuildKit file sync clients expect.
     pub fn patterns(&self) -> impl Iterator<Item = String> {
         self.patterns.iter().map(|one| format!("{}{}", if one.is_exception { "!" } else { "" }, one.text))
     }
 
-    /// Whether there is no pattern.
+    /// Returns whether the list has no patterns.
     pub fn is_empty(&self) -> bool {
         self.patterns.is_empty()
     }
 
-    /// Whether a pattern takes files back in.
+    /// Returns whether any pattern is a `!` exception.
     pub fn has_exceptions(&self) -> bool {
         self.patterns.iter().any(|one| one.is_exception)
     }
 
-    /// Whether a file matches, by itself or with a folder that it is in. The path is relative and clean.
+    /// Returns whether `path` matches, directly or through a parent directory. `path` must be relative and
+    /// normalized.
     pub fn matches(&self, path: &str) -> bool {
         let mut dir = DirMatch::default();
         for (slash, _) in path.match_indices('/') {
@@ -95,16 +101,16 @@ impl Patterns {
         self.matches_in(&dir, path)
     }
 
-    /// Whether a file of this folder matches. The path is that from the root.
+    /// Returns whether an entry of `dir` matches. `path` is relative to the root.
     pub fn matches_in(&self, dir: &DirMatch, path: &str) -> bool {
         self.patterns.iter().enumerate().fold(false, |matched, (index, pattern)| {
-            // Only a pattern that would change the answer has to be asked.
+            // Skip patterns that cannot change the result.
             let decides = pattern.is_exception == matched;
             if decides && (dir.has(index) || pattern.matches(path)) { !matched } else { matched }
         })
     }
 
-    /// What the patterns say about a folder in another one; [`DirMatch::default`] is the root.
+    /// Computes the match state of a subdirectory of `parent`. Use [`DirMatch::default`] for the root.
     pub fn dir(&self, parent: &DirMatch, path: &str) -> DirMatch {
         let matched: Vec<bool> = (0..)
             .zip(&self.patterns)
@@ -114,7 +120,8 @@ impl Patterns {
         DirMatch { is_matched: last.is_some_and(|last| !self.patterns[last].is_exception), matched }
     }
 
-    /// Whether a folder matches with all that is in it, because no later exception can match in there. Then nobody has to look.
+    /// Returns whether a directory matches and no later exception can apply inside it, so that it need not be
+    /// traversed.
     pub fn covers(&self, dir: &DirMatch, path: &str) -> bool {
         let last = dir.matched.iter().rposition(|matched| *matched).unwrap_or(0);
         dir.is_matched && !self.patterns[last..].iter().any(|one| one.is_exception && one.can_match_in(path))
@@ -158,7 +165,7 @@ impl Pattern {
         }
     }
 
-    /// Whether a path beneath a folder can match.
+    /// Returns whether the pattern could match a path under `dir`.
     fn can_match_in(&self, dir: &str) -> bool {
         let inside = format!("{dir}/");
         match &self.form {

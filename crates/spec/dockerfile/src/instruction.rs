@@ -1,158 +1,158 @@
-//! An instruction is one statement of a Dockerfile, read but not yet evaluated: its variables are still in it.
+//! Syntax tree of a Dockerfile. Variables are not yet expanded.
 
 use crate::source::Lines;
 use gantry_model::container::HealthCheck;
 
-/// A Dockerfile that was read.
+/// A parsed Dockerfile.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Dockerfile {
-    /// `# escape=`: what continues lines and protects characters.
+    /// Escape and line continuation character (`# escape=`).
     pub escape: char,
-    /// `# check=`, as written.
+    /// Unparsed value of the `# check=` directive.
     pub check: Option<String>,
-    /// `ARG` before the first `FROM`.
+    /// `ARG` instructions before the first `FROM`.
     pub globals: Vec<Instruction>,
-    /// The stages, at least one.
+    /// Build stages in file order. Never empty.
     pub stages: Vec<Stage>,
-    /// Ends of instructions that have a blank line within them.
+    /// Last line of each instruction that contains an empty continuation line.
     pub blank_continuations: Vec<Lines>,
 }
 
-/// A stage: what stands from one `FROM` to the next.
+/// A build stage: a `FROM` instruction and the instructions that follow it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stage {
-    /// `FROM` itself.
+    /// Arguments of the `FROM` instruction.
     pub from: From,
-    /// Where it stands, and how it is written.
+    /// Source text and location of the `FROM` instruction.
     pub written: SourceText,
-    /// What follows.
+    /// Instructions after `FROM`.
     pub instructions: Vec<Instruction>,
 }
 
 /// `FROM [--platform=P] BASE [AS NAME]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct From {
-    /// Image, earlier stage or `scratch`, with variables.
+    /// Image, earlier stage or `scratch`, before variable expansion.
     pub base: String,
-    /// The platform, with variables.
+    /// Value of `--platform`, before variable expansion.
     pub platform: Option<String>,
-    /// The keyword `AS` as written, and the name as written.
+    /// The `AS` keyword and the stage name, in their original case.
     pub name: Option<(String, String)>,
 }
 
 impl Stage {
-    /// The stage's name, in small letters.
+    /// Returns the stage name in lowercase.
     pub fn name(&self) -> Option<String> {
         self.from.name.as_ref().map(|(_, name)| name.to_lowercase())
     }
 
-    /// What a comment above says about it: `# NAME description`.
+    /// Returns the description from a preceding `# NAME description` comment.
     pub fn description(&self) -> Option<&str> {
         self.written.description_of(&self.name()?)
     }
 }
 
-/// How an instruction stands in the file.
+/// Source text and location of an instruction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceText {
-    /// Where.
+    /// Lines that the instruction spans.
     pub lines: Lines,
-    /// Its first word, in the letters of the user.
+    /// Instruction keyword in its original case.
     pub keyword: String,
-    /// All of it on one line, without its heredocs.
+    /// Full text with continuation lines joined, excluding heredoc bodies.
     pub text: String,
-    /// Comments right above, without `#`.
+    /// Comments directly above the instruction, without `#`.
     pub comments: Vec<String>,
 }
 
 impl SourceText {
-    /// What a comment above says about a name: `# NAME description`.
+    /// Returns the description of `name` from a preceding `# NAME description` comment.
     pub fn description_of(&self, name: &str) -> Option<&str> {
         self.comments.iter().find_map(|comment| comment.strip_prefix(name)?.strip_prefix(' '))
     }
 }
 
-/// One statement within a stage.
+/// An instruction other than `FROM`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Instruction {
-    /// Where it stands, and how it is written.
+    /// Source text and location.
     pub written: SourceText,
-    /// What it says.
+    /// Parsed keyword and arguments.
     pub command: Command,
 }
 
-/// What an instruction says.
+/// Instruction type and arguments.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Command {
-    /// `ADD`.
+    /// `ADD`: copies local files, URLs or Git repositories.
     Add(Add),
     /// `ARG NAME[=DEFAULT] …`.
     Arg(Vec<(String, Option<String>)>),
-    /// `CMD`.
+    /// `CMD`: the default command.
     Cmd(CommandLine),
-    /// `COPY`.
+    /// `COPY`: copies files from a context, stage or image.
     Copy(Copy),
-    /// `ENTRYPOINT`.
+    /// `ENTRYPOINT`: the default executable.
     Entrypoint(CommandLine),
-    /// `ENV`.
+    /// `ENV`: environment variables.
     Env(Pairs),
-    /// `EXPOSE`: the ports, sorted as texts.
+    /// `EXPOSE`: ports, sorted lexicographically.
     Expose(Vec<String>),
-    /// `HEALTHCHECK`.
+    /// `HEALTHCHECK`: the container health check.
     HealthCheck(HealthCheck),
-    /// `LABEL`.
+    /// `LABEL`: image labels.
     Label(Pairs),
-    /// `MAINTAINER`.
+    /// `MAINTAINER`: the image author (deprecated).
     Maintainer(String),
-    /// `ONBUILD`: the instruction for later, with its heredocs.
+    /// `ONBUILD`: the trigger's source text, including heredocs.
     OnBuild(String),
-    /// `RUN`.
+    /// `RUN`: executes a build command.
     Run(Run),
-    /// `SHELL`.
+    /// `SHELL`: the shell for shell-form commands.
     Shell(Vec<String>),
-    /// `STOPSIGNAL`.
+    /// `STOPSIGNAL`: the signal that stops the container.
     StopSignal(String),
-    /// `USER`.
+    /// `USER`: the user and optional group.
     User(String),
-    /// `VOLUME`.
+    /// `VOLUME`: volume mount points.
     Volume(Vec<String>),
-    /// `WORKDIR`.
+    /// `WORKDIR`: the working directory.
     WorkDir(String),
 }
 
-/// What runs.
+/// A command in shell or exec form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CommandLine {
-    /// A line for the shell.
+    /// Shell form: a string that is passed to the shell.
     Shell(String),
-    /// An executable and its arguments, written as JSON.
+    /// Exec form: a JSON array of the executable and its arguments.
     Exec(Vec<String>),
 }
 
-/// Names with values.
+/// Key-value arguments of `ENV` or `LABEL`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pairs {
-    /// In the order of the file.
+    /// Pairs in source order.
     pub list: Vec<(String, String)>,
-    /// Written `NAME VALUE`, without an equals sign: the old form, for one pair only.
+    /// Whether the legacy single-pair `NAME VALUE` syntax was used.
     pub is_legacy: bool,
 }
 
-/// A heredoc: a text that stands below its instruction.
+/// A heredoc attached to an instruction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heredoc {
-    /// The word that ends it. In `COPY` and `ADD` it is also the file's name.
+    /// Delimiter, which `COPY` and `ADD` also use as the file name.
     pub name: String,
-    /// The text as written.
+    /// Unprocessed body.
     pub content: String,
-    /// Variables in it are replaced: the word stands without quotes.
+    /// Whether variables are expanded, which is the case if the delimiter is unquoted.
     pub has_variables: bool,
-    /// `<<-`: tabs at the beginnings of lines do not count.
+    /// Whether leading tabs are stripped (`<<-`).
     pub strips_tabs: bool,
 }
 
 impl Heredoc {
-    /// The text without the tabs that do not count.
+    /// Returns the body, without leading tabs if `<<-` was used.
     pub fn stripped(&self) -> String {
         if !self.strips_tabs {
             return self.content.clone();
@@ -161,93 +161,93 @@ impl Heredoc {
     }
 }
 
-/// What `COPY` and `ADD` have in common.
+/// Arguments common to `COPY` and `ADD`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Files {
-    /// Paths, patterns and URLs.
+    /// Source paths, patterns and URLs.
     pub sources: Vec<String>,
-    /// Files whose text stands in the Dockerfile.
+    /// Inline source files.
     pub heredocs: Vec<Heredoc>,
-    /// Where they go.
+    /// Destination path.
     pub target: String,
-    /// `--chown`.
+    /// Value of `--chown`, or empty if unset.
     pub owner: String,
-    /// `--chmod`.
+    /// Value of `--chmod`, or empty if unset.
     pub mode: String,
-    /// `--link`.
+    /// Whether `--link` is set.
     pub link: bool,
-    /// `--exclude`.
+    /// Patterns from `--exclude`.
     pub exclude: Vec<String>,
 }
 
-/// `COPY`.
+/// Arguments of a `COPY` instruction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Copy {
-    /// What goes where.
+    /// Sources, destination and common flags.
     pub files: Files,
-    /// `--from`: a stage, an image or a named context; none: the build context.
+    /// Stage, image or named context from `--from`, or `None` for the build context.
     pub from: Option<String>,
-    /// `--parents`.
+    /// Whether to preserve parent directories (`--parents`).
     pub parents: bool,
 }
 
-/// `ADD`.
+/// Arguments of an `ADD` instruction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Add {
-    /// What goes where.
+    /// Sources, destination and common flags.
     pub files: Files,
-    /// `--checksum`.
+    /// Value of `--checksum`, or empty if unset.
     pub checksum: String,
-    /// `--keep-git-dir`.
+    /// Value of `--keep-git-dir`, if specified.
     pub keep_git_dir: Option<bool>,
-    /// `--unpack`.
+    /// Value of `--unpack`, if specified.
     pub unpack: Option<bool>,
 }
 
-/// `RUN`.
+/// Arguments of a `RUN` instruction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Run {
-    /// What runs.
+    /// Command to run.
     pub command: CommandLine,
-    /// Texts below it.
+    /// Heredocs that the command uses.
     pub heredocs: Vec<Heredoc>,
-    /// `--mount`, each split into its fields.
+    /// Values of `--mount`, each split into its CSV fields.
     pub mounts: Vec<Vec<String>>,
-    /// `--network`.
+    /// Network mode (`--network`).
     pub network: Network,
-    /// `--security`.
+    /// Security mode (`--security`).
     pub security: Security,
-    /// `--device`.
+    /// Requested devices (`--device`).
     pub devices: Vec<Device>,
 }
 
-/// The network of a `RUN`.
+/// Network mode of a `RUN` instruction.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum Network {
-    /// That of the build.
+    /// The build's default network.
     #[default]
     Default,
-    /// None but the loopback link.
+    /// Loopback only.
     None,
-    /// The host's own.
+    /// The host's network namespace.
     Host,
 }
 
-/// How a `RUN` is confined.
+/// Security mode of a `RUN` instruction.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum Security {
-    /// As every container.
+    /// Standard container isolation.
     #[default]
     Sandbox,
-    /// Not at all.
+    /// Privileged execution without a sandbox.
     Insecure,
 }
 
-/// A device that a `RUN` asks for, by its CDI name.
+/// A CDI device requested with `RUN --device`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Device {
-    /// Its name: `vendor.com/class=name`.
+    /// CDI name, such as `vendor.com/class=name`.
     pub name: String,
-    /// The build fails without it.
+    /// Whether the build fails if the device is unavailable.
     pub required: bool,
 }

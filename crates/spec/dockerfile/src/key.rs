@@ -1,6 +1,6 @@
-//! A key is a text that is the same for two operations that do the same. It is the part of a cache key that the Dockerfile decides.
+//! The Dockerfile-derived part of a step's cache key. Equivalent operations have equal keys.
 //!
-//! The caller adds what only it knows: the image below, and the digests of the files that are copied or mounted.
+//! The caller adds the parent image and the digests of copied or mounted files.
 
 use crate::git::Git;
 use crate::path;
@@ -8,9 +8,10 @@ use crate::step::{Copy, Item, Mount, MountKind, Operation, Run, Selection};
 use serde_json::{Value, json};
 
 impl Operation {
-    /// The operation's key; none if it does nothing.
+    /// Returns the operation's cache key component, or `None` for config-only operations.
     ///
-    /// Proxies, the names of caches and the values of secrets do not belong to it, and neither do the places that files come from.
+    /// The key excludes proxy variables, cache mount IDs, secret values and the origin of copied or mounted
+    /// files.
     pub fn key(&self) -> Option<String> {
         let key = match self {
             Operation::Configure => return None,
@@ -50,7 +51,7 @@ fn of_mount(mount: &Mount) -> Value {
 
 fn of_copy(copy: &Copy) -> Value {
     let items = copy.items.iter().map(|item| match item {
-        // In a folder the copy has the name of its source.
+        // The base name matters because a file copied into a directory keeps its name.
         Item::Files { selection: Selection::Path(path), unpack, .. } => {
             json!(["files", path::base(path), unpack])
         }

@@ -1,13 +1,10 @@
-//! The Dockerfile language: everything that a builder can know of a build without touching files.
+//! Parses Dockerfiles and evaluates them into build steps.
 //!
-//! It follows the newest stable syntax of `docker/dockerfile` 1. A builder that uses it has to fetch, copy and run.
+//! The crate implements the latest stable `docker/dockerfile:1` syntax. Fetching images, copying files and
+//! running commands are left to the builder. [`parse()`] produces a [`Dockerfile`], a [`Plan`] selects the
+//! required stages, and [`Plan::evaluate`] turns each into an [`EvaluatedStage`] made of [`Step`]s.
 //!
-//! # The way of a Dockerfile
-//!
-//! ```text
-//! text ── parse ──► Dockerfile ── Plan::new(Options) ──► Plan ── missing / provide ──► base images known
-//!                                                         └──── evaluate(stage) ─────► EvaluatedStage { steps, program, … }
-//! ```
+//! # Examples
 //!
 //! ```
 //! use gantry_dockerfile::{Base, Operation, Options, Plan, parse};
@@ -16,7 +13,7 @@
 //! let file = parse(b"FROM alpine\nARG V=1\nRUN make $V")?;
 //! let mut plan = Plan::new(file, Options::new(Platform::new("linux", "amd64", None)))?;
 //! while let Some((stage, _image)) = plan.missing().first().copied() {
-//!     // A builder reads the image's configuration here. Its ONBUILD triggers may need further stages.
+//!     // A builder would fetch the image config here. ONBUILD triggers can add more stages.
 //!     plan.provide(stage, Base::default())?;
 //! }
 //! for stage in plan.order() {
@@ -32,26 +29,25 @@
 //! # Ok::<(), gantry_dockerfile::Error>(())
 //! ```
 //!
-//! # Map
+//! # Modules
 //!
-//! | module | what it holds | main items |
-//! |---|---|---|
-//! | `parse`, [`instruction`] | text to instructions | [`parse()`], [`Dockerfile`] |
-//! | `expand` | variables and quotes of a word | [`expand()`], [`Style`] |
-//! | `options`, `global_scope` | build options, global arguments, sources of stages | [`Options`], [`Base`] |
-//! | `plan` | needed stages and their order | [`Plan`] |
-//! | `evaluate`, `step` | instructions to steps, history, configuration | [`EvaluatedStage`], [`Step`], [`Operation`], [`Source`] |
-//! | `changes` | `--change` of `docker commit` and `docker import` | [`apply_changes`] |
-//! | `key`, `required_paths` | what a cache key and a transfer of files need | [`Operation::key`], [`RequiredPaths::for_source`] |
-//! | [`ignore`], [`glob`] | `.dockerignore`, `--exclude`, wildcards | [`ignore::Patterns`], [`glob::Glob`] |
-//! | `mode`, `git` | values of `--chmod` and git URLs | [`Mode`], [`Git`] |
-//! | `lint` | rules of `docker build --check` | [`Warning`], [`Plan::warnings`] |
-//! | [`error`](mod@error), `source` | messages of BuildKit, with lines | [`Error`], [`excerpt`] |
+//! - `parse`, [`instruction`]: the parser and syntax tree.
+//! - `expand`: variable expansion and quote removal ([`expand()`], [`Style`]).
+//! - `options`, `global_scope`: build options, global arguments and stage sources ([`Options`], [`Base`]).
+//! - `plan`: stage dependencies and ordering.
+//! - `evaluate`, `step`: steps, history and image config ([`Operation`], [`Source`]).
+//! - `changes`: `--change` for `docker commit` and `docker import` ([`apply_changes`]).
+//! - `key`, `required_paths`: inputs for caching and context transfer ([`Operation::key`],
+//!   [`RequiredPaths::for_source`]).
+//! - [`ignore`], [`glob`]: `.dockerignore`, `--exclude` and wildcards.
+//! - `mode`, `git`: `--chmod` values and Git URLs ([`Mode`], [`Git`]).
+//! - `lint`: the rules of `docker build --check` ([`Warning`], [`Plan::warnings`]).
+//! - [`error`](mod@error), `source`: BuildKit-compatible errors and source excerpts ([`Error`], [`excerpt`]).
 //!
-//! # Promises
+//! # Invariants
 //!
-//! - No I/O, no clock, no async: equal input gives equal output.
-//! - A Dockerfile is foreign input. Parsing is linear in its size; all later work has a limit (`budget::Budget`).
+//! - The crate is deterministic and synchronous. It performs no I/O and does not read the clock.
+//! - Dockerfiles are untrusted. Parsing takes linear time, and all later work is bounded by `budget::Budget`.
 
 mod boolean;
 mod budget;

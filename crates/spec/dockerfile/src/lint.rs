@@ -1,4 +1,4 @@
-//! A warning points at a weakness of a Dockerfile. The rules, their names and texts are those of `docker build --check`.
+//! Dockerfile linter. Rule names and messages match `docker build --check`.
 
 mod checks;
 mod rule;
@@ -10,28 +10,28 @@ pub use rule::Rule;
 use crate::instruction::SourceText;
 use crate::source::Lines;
 
-/// What a rule found.
+/// A lint rule violation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Warning {
-    /// The rule.
+    /// The violated rule.
     pub rule: Rule,
-    /// What is wrong here.
+    /// Description of this violation.
     pub message: String,
-    /// Where.
+    /// Offending source lines.
     pub lines: Lines,
 }
 
 impl Warning {
-    /// The form in which clients print it: `RULE: MESSAGE (line N)`.
+    /// Formats the warning as clients print it: `RULE: MESSAGE (line N)`.
     pub fn short(&self) -> String {
         format!("{}: {} (line {})", self.rule.name(), self.message, self.lines.first)
     }
 }
 
-/// Nobody reads more of them, and each costs time.
+/// Maximum number of warnings, which bounds the linting time.
 const MAX_WARNINGS: usize = 1_000;
 
-/// Collects warnings, without those that the Dockerfile does not want.
+/// Collects warnings for the enabled rules.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Linter {
     pub checks: Checks,
@@ -49,7 +49,7 @@ impl Linter {
         self.warn_at(rule, written.lines, &written.comments, message);
     }
 
-    /// Adds a warning about some lines.
+    /// Adds a warning at the given lines.
     pub fn warn_at(
         &mut self,
         rule: Rule,

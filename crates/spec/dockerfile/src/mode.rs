@@ -1,25 +1,25 @@
-//! A mode is what `--chmod` says: permissions in octal digits, or changes in the letters of chmod(1).
+//! Parser for `--chmod` values in the octal or symbolic notation of chmod(1).
 
-/// Permissions, or how to change them.
+/// An absolute or symbolic file mode.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Mode {
-    /// These, up to `0o7777`.
+    /// Absolute permission bits, up to `0o7777`.
     Exact(u32),
-    /// What was there, changed.
+    /// Symbolic changes to the existing mode.
     Changes(Vec<Change>),
 }
 
-/// A change of some permissions.
+/// One symbolic mode operation, such as `u+x`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Change {
-    /// The bits of the classes that it is about.
+    /// Mask of the affected classes (user, group, other).
     who: u32,
     operator: Operator,
-    /// The bits that are named by letters, for all classes.
+    /// Permission bits before masking with `who`.
     bits: u32,
-    /// `X`: execute, but only for folders and for what somebody can execute already.
+    /// Whether `X` was specified, which sets execute only on directories and already executable files.
     execute_if_useful: bool,
-    /// `u`, `g` or `o` as permissions: how far right the class is that is copied.
+    /// Bit offset of the class whose permissions are copied, as in `g=u`.
     copied: Option<u32>,
 }
 
@@ -34,7 +34,7 @@ const ALL: u32 = 0o6777;
 const STICKY: u32 = 0o1000;
 
 impl Mode {
-    /// Reads `644`, `u=rwX,go=rX`, `+x`.
+    /// Parses a mode such as `644`, `u=rwX,go=rX` or `+x`. Returns `None` if it is invalid.
     pub fn parse(text: &str) -> Option<Mode> {
         if text.starts_with(|c: char| c.is_ascii_digit()) {
             return u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o7777).map(Mode::Exact);
@@ -49,7 +49,7 @@ impl Mode {
         Some(Mode::Changes(changes))
     }
 
-    /// The permissions of a file or folder that had `old`.
+    /// Returns the result of applying this mode to the permissions `old`.
     pub fn apply(&self, old: u32, is_dir: bool) -> u32 {
         match self {
             Mode::Exact(mode) => *mode,
@@ -70,7 +70,7 @@ fn bits_of(class: u8) -> u32 {
     }
 }
 
-/// Reads operators with their permissions: `=rw`, `=u-w`.
+/// Parses the operations of one clause, such as `=rw` or `=u-w`.
 fn parse_actions(who: u32, text: &str, changes: &mut Vec<Change>) -> Option<()> {
     let mut rest = text.chars().peekable();
     rest.peek()?;
@@ -91,7 +91,7 @@ fn parse_actions(who: u32, text: &str, changes: &mut Vec<Change>) -> Option<()> 
                 'X' if operator == Operator::Remove => change.bits |= 0o111,
                 'X' => change.execute_if_useful = true,
                 's' => change.bits |= 0o6000,
-                // Only `o` does not have it.
+                // The sticky bit is ignored if `o` is the only class.
                 't' if who != 0o7 => {
                     change.who |= STICKY;
                     change.bits |= STICKY;

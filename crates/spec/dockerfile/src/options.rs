@@ -1,44 +1,44 @@
-//! Options are what a client asks of a build, as far as the language is concerned.
+//! Build options that affect Dockerfile evaluation.
 
 use crate::ignore::Patterns;
 use gantry_model::container::ProcessConfig;
 use gantry_model::platform::Platform;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a client asks of a build. Each target platform has a plan of its own.
+/// Options for planning a build. Each target platform needs its own plan.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Options {
-    /// `--target`; none: the last stage.
+    /// Target stage (`--target`), or `None` for the last stage.
     pub target: Option<String>,
-    /// `--build-arg`.
+    /// Build arguments (`--build-arg`).
     pub build_args: BTreeMap<String, String>,
-    /// `--label`.
+    /// Labels to add to the final image (`--label`).
     pub labels: BTreeMap<String, String>,
-    /// Where the build runs.
+    /// Platform of the build host.
     pub build_platform: Platform,
-    /// What it builds for.
+    /// Platform to build for.
     pub target_platform: Platform,
-    /// Titles tell the platform, because there are several.
+    /// Whether step titles include the platform, as in multi-platform builds.
     pub shows_platform: bool,
-    /// Names of `--build-context`. One may end in `::PLATFORM`.
+    /// Names of additional contexts (`--build-context`), optionally suffixed with `::PLATFORM`.
     pub contexts: BTreeSet<String>,
-    /// Which stages count.
+    /// Stages to include in the plan.
     pub scope: Scope,
-    /// `.dockerignore`, for the rule that nothing ignored should be copied.
+    /// `.dockerignore` patterns, used by the `CopyIgnoredFile` lint rule.
     pub ignored: Patterns,
 }
 
-/// Which stages count.
+/// Selection of stages to plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// Those that the target needs.
+    /// The target stage and its dependencies.
     Target,
-    /// All of them, as `--check` wants.
+    /// All stages, as required for `--check`.
     All,
 }
 
 impl Options {
-    /// A build of the last stage for the platform that it runs on.
+    /// Creates options for a native build of the last stage.
     pub fn new(platform: Platform) -> Options {
         Options {
             target: None,
@@ -54,14 +54,14 @@ impl Options {
     }
 }
 
-/// What a stage begins with: the configuration of an image. A context of files has the default one.
+/// Config of a stage's base image. Use the default for contexts that are not images.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Base {
-    /// How its containers run.
+    /// Runtime config of the image.
     pub program: ProcessConfig,
-    /// Its author.
+    /// Author of the image.
     pub author: Option<String>,
-    /// What it runs on, if that is known.
+    /// Platform of the image, if known.
     pub platform: Option<Platform>,
 }
 

@@ -1,4 +1,4 @@
-//! To parse is to turn the text of a Dockerfile into instructions. All work is linear in the size of the text.
+//! Dockerfile parser. Runs in time linear in the input size.
 
 mod command;
 mod directive;
@@ -21,10 +21,13 @@ use statement::Statements;
 
 const MAX_INSTRUCTIONS: usize = 50_000;
 
-/// Reads a Dockerfile. Bytes that are no UTF-8 are replaced, because old files have them in comments.
+/// Parses a Dockerfile. Invalid UTF-8 is replaced rather than rejected, because it occurs in the comments of
+/// old files.
 ///
 /// # Errors
-/// The first mistake, with its lines.
+///
+/// Returns the first syntax error with its location. Also fails if the file has no stages, has too many
+/// instructions or requests an unsupported frontend.
 pub fn parse(text: &[u8]) -> Result<Dockerfile, Error> {
     if text.is_empty() {
         return Err(Error::new(InvalidFile::Empty));
@@ -67,7 +70,7 @@ pub fn parse(text: &[u8]) -> Result<Dockerfile, Error> {
     }
 }
 
-/// Reads a trigger of `ONBUILD`. It counts as standing at `lines`, where the `FROM` is that fires it.
+/// Parses an `ONBUILD` trigger and attributes it to `lines`, the location of the `FROM` that runs it.
 pub(crate) fn trigger(text: &str, lines: Lines) -> Result<Instruction, Error> {
     let mut statements = Statements::new(text, '\\');
     let (first, second) = (statements.next()?, statements.next());

@@ -1,6 +1,6 @@
-//! A path names a file inside an image or a context; `/` is the root, and nothing leads above it.
+//! Lexical operations on paths in an image or build context. `..` cannot escape the root.
 
-/// The shortest path with the same meaning, without looking at files: no `.`, no `x/..`, no `//`, no `/` at the end.
+/// Normalizes a path lexically by removing `.`, `x/..`, and repeated or trailing slashes.
 pub fn clean(path: &str) -> String {
     let is_absolute = path.starts_with('/');
     let mut parts: Vec<&str> = Vec::new();
@@ -19,7 +19,7 @@ pub fn clean(path: &str) -> String {
     }
 }
 
-/// A path seen from a folder. An absolute path stays as it is written.
+/// Resolves `path` against `dir`. Absolute paths are returned unchanged.
 pub fn join(dir: &str, path: &str) -> String {
     match path {
         "" => rooted(dir),
@@ -28,7 +28,7 @@ pub fn join(dir: &str, path: &str) -> String {
     }
 }
 
-/// As [`join`], for the target of a copy: a slash at the end stays, because it says that the target is a folder.
+/// Resolves a copy destination like [`join`], keeping the trailing slash that marks a directory.
 pub fn target(dir: &str, path: &str) -> String {
     let mut joined = join(dir, path);
     let is_dir = matches!(path, "" | ".") || path.ends_with('/') || path.ends_with("/.");
@@ -38,17 +38,17 @@ pub fn target(dir: &str, path: &str) -> String {
     joined
 }
 
-/// The clean path from the root.
+/// Returns the normalized absolute form of `path`.
 pub fn rooted(path: &str) -> String {
     clean(&format!("/{path}"))
 }
 
-/// The last part of a path.
+/// Returns the last path component.
 pub fn base(path: &str) -> &str {
     path.trim_end_matches('/').rsplit('/').next().unwrap_or_default()
 }
 
-/// A name that a file can have, made of what somebody wants to call it.
+/// Derives a safe file name from user input, falling back to `__unnamed__`.
 pub fn file_name(wanted: &str) -> String {
     let path = rooted(wanted);
     if path == "/" { "__unnamed__".to_owned() } else { base(&path).to_owned() }

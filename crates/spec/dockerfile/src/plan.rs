@@ -1,11 +1,11 @@
-//! A plan says which stages a build needs, in which order, and from which images they begin.
+//! Build planning: determines the required stages, their order and their base images.
 //!
-//! The configuration of a base image can hold `ONBUILD` triggers, and these can refer to further stages. So a plan grows:
+//! A base image's `ONBUILD` triggers can refer to more stages, so planning is iterative:
 //!
-//! ```text
-//! Plan::new ──► missing ──► (the caller reads the images' configurations) ──► provide ──► missing … until it is empty
-//!                                                                              └──► evaluate, for each stage of `order`
-//! ```
+//! 1. Create the plan with [`Plan::new`].
+//! 2. Fetch the config of each base in [`Plan::missing`] and pass it to [`Plan::provide`]. Repeat until none
+//!    is missing.
+//! 3. Call [`Plan::evaluate`] for each stage in [`Plan::order`].
 
 use crate::budget::Budget;
 use crate::error::{Error, InvalidPlan};
@@ -20,7 +20,7 @@ use gantry_model::platform::Platform;
 use jiff::Timestamp;
 use std::sync::Arc;
 
-/// Which stages are needed, and what is known about them.
+/// The required stages of a build and their evaluation state.
 #[derive(Debug)]
 pub struct Plan {
     global_scope: GlobalScope,
@@ -33,10 +33,12 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Decides what can be decided without images.
+    /// Creates a plan, resolving everything that does not depend on base image configs.
     ///
     /// # Errors
-    /// If there is no such target, or a `FROM` names no image.
+    ///
+    /// Fails if the target stage does not exist, or if a global argument, `FROM`, `--from` or the check
+    /// configuration is invalid.
     pub fn new(file: impl Into<Arc<Dockerfile>>, options: Options) -> Result<Plan, Error> {
         let file = file.into();
         let checks = options.build_args.get("BUILDKIT_DOCKERFILE_CHECK").or(file.check.as_ref());
@@ -56,32 +58,32 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The stage whose result is the build's.
+    /// Returns the stage that produces the build result.
     pub fn target(&self) -> StageId {
         self.target
     }
 
-    /// The stages that are needed so far. Each comes behind all that it needs.
+    /// Returns the stages known to be required so far, in dependency order.
     pub fn order(&self) -> Vec<StageId> {
         (0..self.stages.len()).map(StageId).filter(|stage| self.stages[stage.0].is_needed).collect()
     }
 
-    /// Where a stage begins.
+    /// Returns the base of a stage.
     pub fn from(&self, stage: StageId) -> &Source {
         &self.stages[stage.0].from
     }
 
-    /// A stage's name, or `stage-N`.
+    /// Returns a stage's name, or `stage-N` if it is unnamed.
     pub fn name(&self, stage: StageId) -> String {
         self.global_scope.name(stage)
     }
 
-    /// The time that all files and the history get, in place of now: `SOURCE_DATE_EPOCH`.
+    /// Returns `SOURCE_DATE_EPOCH`, which replaces the current time in file and history timestamps.
     pub fn epoch(&self) -> Option<Timestamp> {
         self.global_scope.epoch
     }
 
-    /// Needed stages that begin with an image or a named context whose configuration is not known yet.
+    /// Returns the required stages whose base image or named context config has not been provided yet.
     pub fn missing(&self) -> Vec<(StageId, &Source)> {
         let stages = self.stages.iter().enumerate();
         let missing = stages.filter(|(_, stage)| {
@@ -96,10 +98,12 @@ impl Plan {
         self.stages[stage.0].adds_default_path = false;
     }
 
-    /// Tells what a stage begins with. Its triggers may need further stages: ask [`Plan::missing`] again.
+    /// Supplies a stage's base config. Call [`Plan::missing`] again afterward, because triggers can require
+    /// more stages.
     ///
     /// # Errors
-    /// If a trigger cannot be understood.
+    ///
+    /// Fails if an `ONBUILD` trigger cannot be parsed or a `--from` reference is invalid.
     pub fn provide(&mut self, stage: StageId, base: Base) -> Result<(), Error> {
         let planned = &mut self.stages[stage.0];
         let written = &self.global_scope.file.stages[stage.0].written;
@@ -108,7 +112,8 @@ impl Plan {
             let name = &self.global_scope.file.stages[stage.0].from.base;
             let message = || {
                 format!(
-                    "Base image {name} was pulled with platform \"{actual}\", expected \"{wanted}\" for current build"
+                    "Base image {name} was pulled with platform \"{actual}\", expected \"{wanted}\" for \
+                     current build"
                 )
             };
             self.linter.warn(Rule::InvalidBaseImagePlatform, written, message);
@@ -123,10 +128,12 @@ impl Plan {
         self.need(needed)
     }
 
-    /// Turns a stage into steps, and those that it begins with. Results are kept: to ask twice costs nothing.
+    /// Evaluates a stage and its parent stages. Results are cached.
     ///
     /// # Errors
-    /// If a variable is missing, a path or a flag makes no sense, or a base image is not known yet.
+    ///
+    /// Fails if variable expansion fails, an argument or flag is invalid, a base config has not been
+    /// provided, or the work budget is exceeded.
     pub fn evaluate(&mut self, stage: StageId) -> Result<Arc<EvaluatedStage>, Error> {
         let mut chain = Vec::new();
         let mut next = Some(stage);
@@ -150,12 +157,16 @@ impl Plan {
         below.ok_or_else(|| Error::new(InvalidPlan::UnknownBase(self.name(stage))))
     }
 
-    /// What the rules of `docker build --check` found, in the stages that were evaluated so far.
+    /// Returns the lint warnings for the stages evaluated so far.
     pub fn warnings(&self) -> &[Warning] {
         &self.linter.warnings
     }
 
-    /// Refuses a build with warnings if the Dockerfile says so: `# check=error=true`.
+    /// Enforces `# check=error=true`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidPlan::Warnings`] if that option is set and there are lint warnings.
     pub fn check(&self) -> Result<(), Error> {
         let mut rules: Vec<&str> = self.warnings().iter().map(|warning| warning.rule.name()).collect();
         rules.sort_unstable();
@@ -168,7 +179,7 @@ impl Plan {
         }
     }
 
-    /// Marks stages as needed, with all that they need themselves.
+    /// Marks stages and their transitive dependencies as required.
     fn need(&mut self, mut open: Vec<StageId>) -> Result<(), Error> {
         while let Some(stage) = open.pop() {
             if std::mem::replace(&mut self.stages[stage.0].is_needed, true) {
@@ -183,7 +194,7 @@ impl Plan {
         Ok(())
     }
 
-    /// What `ONBUILD` in a stage says to one that begins with it.
+    /// Parses the `ONBUILD` triggers that `stage` inherits from the stage `base`.
     fn triggers_of(&mut self, base: StageId, stage: StageId) -> Result<Vec<Instruction>, Error> {
         let file = &self.global_scope.file;
         if self.stages[base.0].is_replaced {
@@ -201,7 +212,7 @@ impl Plan {
         Ok(triggers)
     }
 
-    /// Stages that a stage copies from or mounts.
+    /// Returns the stages that `stage` copies from or mounts.
     fn needs(&self, stage: StageId) -> Result<Vec<StageId>, Error> {
         let planned = &self.stages[stage.0];
         if planned.is_replaced {
@@ -225,7 +236,7 @@ fn same_machine(one: &Platform, other: &Platform) -> bool {
     one.os == other.os && one.architecture == other.architecture
 }
 
-/// Names of sources in an instruction: `--from`, and `from=` of mounts.
+/// Returns the sources that an instruction names in `--from` or in a mount's `from=`.
 fn source_names(command: &Command) -> impl Iterator<Item = &str> {
     let (copy, run) = match command {
         Command::Copy(copy) => (copy.from.as_deref(), None),

@@ -1,6 +1,6 @@
-//! Quoted texts look as Go prints them, because images hold such texts in their history.
+//! Go-compatible quoting, so that image history entries match BuildKit's.
 
-/// Quotes a text as Go's `%q` does.
+/// Quotes a string like Go's `%q`.
 pub fn text(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');
@@ -11,17 +11,17 @@ pub fn text(text: &str) -> String {
     quoted
 }
 
-/// Prints a list of quoted texts: `["a" "b"]`.
+/// Formats a list of quoted strings: `["a" "b"]`.
 pub fn list(texts: &[String]) -> String {
     format!("[{}]", texts.iter().map(|one| text(one)).collect::<Vec<_>>().join(" "))
 }
 
-/// Prints a list of bare texts: `[a b]`.
+/// Formats a list of unquoted strings: `[a b]`.
 pub fn bare_list(texts: &[String]) -> String {
     format!("[{}]", texts.join(" "))
 }
 
-/// Prints a number as Go prints a character with `%q`. BuildKit does that to the retries of a health check.
+/// Formats a number as a Go rune literal (`%q`), as BuildKit does for health check retries.
 pub fn character(code: u32) -> String {
     let mut quoted = String::from("'");
     push(&mut quoted, char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER), '\'');
@@ -47,7 +47,8 @@ fn push(quoted: &mut String, c: char, quote: char) {
     }
 }
 
-/// Rust's own escapes follow the same tables of Unicode. Behind a letter they leave combining marks alone, as Go does.
+/// Returns whether Go prints `c` unescaped. `escape_debug` uses the same Unicode tables and, after a leading
+/// letter, also leaves combining marks unescaped.
 fn is_printable(c: char) -> bool {
     c == ' '
         || !c.is_whitespace()

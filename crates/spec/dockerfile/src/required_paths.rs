@@ -1,23 +1,24 @@
-//! A demand is what a build reads of a source, so that nobody has to fetch the rest.
+//! Determines which paths a build reads from a source, so that only those are transferred.
 
 use crate::evaluate::EvaluatedStage;
 use crate::step::{Item, MountKind, Operation, Source};
 use std::collections::BTreeSet;
 
-/// What is read of a source.
+/// The part of a source that a build reads.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum RequiredPaths {
-    /// Nothing.
+    /// The source is not used.
     #[default]
     Nothing,
-    /// These paths and what is beneath them. They are relative, may have wildcards, and links on the way count.
+    /// These relative paths and their contents. They can contain wildcards, and symlinks along them must be
+    /// followed.
     Paths(BTreeSet<String>),
-    /// All of it.
+    /// The entire source.
     Everything,
 }
 
 impl RequiredPaths {
-    /// What these stages read of a source.
+    /// Computes the paths that `stages` read from `source`.
     pub fn for_source<'a>(
         source: &Source,
         stages: impl IntoIterator<Item = &'a EvaluatedStage>,

@@ -1,8 +1,8 @@
-//! A place in a Dockerfile is a range of its lines; users see it as an excerpt.
+//! Source line ranges and excerpts for diagnostics.
 
 use std::fmt::Write;
 
-/// First and last line, from 1.
+/// An inclusive range of 1-based line numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lines {
     /// The first line.
@@ -12,13 +12,13 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// A single line.
+    /// Creates a range that covers a single line.
     pub fn one(line: u32) -> Lines {
         Lines { first: line, last: line }
     }
 }
 
-/// Shows lines of a file with their neighbours, in the form of BuildKit: the lines that matter have `>>>` in front.
+/// Renders `lines` with surrounding context in BuildKit's format, marking them with `>>>`.
 pub fn excerpt(file: &str, text: &str, lines: Lines) -> String {
     let all = text.split('\n').count() as u32;
     let (first, last) = (lines.first, lines.last.clamp(lines.first, all.max(lines.first)));
@@ -36,7 +36,7 @@ pub fn excerpt(file: &str, text: &str, lines: Lines) -> String {
     shown + rule
 }
 
-/// A single line is shown with more of its neighbours than several lines are.
+/// Extends a range with context lines. A single line gets more context than a multi-line range.
 fn with_neighbours(first: u32, last: u32, all: u32) -> (u32, u32) {
     let wanted = if first == last { 4 } else { 2 };
     let (mut from, mut to, mut added) = (first, last, 0);

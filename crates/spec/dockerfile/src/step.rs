@@ -1,4 +1,4 @@
-//! A step is an instruction that is ready to be carried out: variables are replaced, paths are complete, sources are known.
+//! Build steps: instructions with variables expanded and with paths and sources resolved.
 
 use crate::git::Git;
 use crate::glob::{self, InvalidPattern, Wildcard};
@@ -12,16 +12,16 @@ use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
 use std::sync::Arc;
 
-/// An instruction that is ready to be carried out.
+/// An evaluated instruction that is ready to execute.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Step {
-    /// What is to be done.
+    /// Operation to perform.
     pub operation: Operation,
-    /// Its entry in the image's history; `ONBUILD` has none.
+    /// Image history entry, or `None` for `ONBUILD`.
     pub history: Option<History>,
-    /// How users see it: `[stage-1 2/5] RUN make`. Empty if nothing is done.
+    /// Progress title, such as `[stage-1 2/5] RUN make`. Empty for config-only steps.
     pub title: String,
-    /// Where it stands. A trigger stands where the `FROM` is that fires it.
+    /// Source lines. `ONBUILD` triggers use the lines of the `FROM` that runs them.
     pub lines: Lines,
 }
 
@@ -30,128 +30,130 @@ pub struct Step {
 pub struct History {
     /// The instruction, as BuildKit writes it.
     pub created_by: String,
-    /// It gives the image no layer.
+    /// Whether the step produces no layer.
     pub empty_layer: bool,
 }
 
-/// The comment of each entry of the history, because some programs look for it.
+/// Comment on every history entry. It matches BuildKit's because some tools check for it.
 pub const HISTORY_COMMENT: &str = "buildkit.dockerfile.v0";
 
-/// What is to be done.
+/// The action that a step performs.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Operation {
-    /// Nothing: only the image's configuration changes.
+    /// Changes only the image config.
     Configure,
-    /// To make a folder with mode 755 and its parents, where there is none.
+    /// Creates a directory and its missing parents with mode 755.
     MakeDir {
-        /// Its path.
+        /// Absolute path of the directory.
         path: String,
-        /// `user[:group]` that owns what is made; none: root.
+        /// Owner of the new directories as `user[:group]`, or `None` for root.
         owner: Option<String>,
     },
-    /// To copy files into the image.
+    /// Copies files into the image.
     Copy(Copy),
-    /// To run a command in the image.
+    /// Runs a command in a build container.
     Run(Run),
 }
 
-/// A stage of a plan, by its place in the file.
+/// Identifies a stage by its position in the Dockerfile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StageId(pub(crate) usize);
 
 impl StageId {
-    /// Its place in the file, from 0.
+    /// Returns the zero-based stage index.
     pub fn index(self) -> usize {
         self.0
     }
 }
 
-/// Where files come from.
+/// Origin of a stage's base or of copied or mounted files.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Source {
     /// The build context.
     Context,
-    /// A named context, by the name that it was given with.
+    /// A named context (`--build-context`).
     Named(String),
     /// The result of an earlier stage.
     Stage(StageId),
-    /// An image.
+    /// An image for a specific platform.
     Image(Reference, Platform),
-    /// Nowhere: an empty folder.
+    /// An empty file system.
     Scratch,
 }
 
-/// `COPY` and `ADD`.
+/// An evaluated `COPY` or `ADD` instruction.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Copy {
-    /// What is copied, in order. Later files replace earlier ones.
+    /// Sources in copy order. Later files overwrite earlier ones.
     pub items: Vec<Item>,
-    /// The target's path. With `/` at the end it is a folder, whatever is there.
+    /// Destination path. A trailing `/` forces it to be treated as a directory.
     pub target: String,
-    /// `user[:group]` that owns the files; none: root, but an archive's files keep their owners.
+    /// Owner as `user[:group]`. If `None`, files are owned by root, except that extracted files keep their
+    /// owners.
     pub owner: Option<String>,
-    /// Permissions; none: those of the source.
+    /// Mode to apply, or `None` to keep the source permissions.
     pub mode: Option<Mode>,
-    /// The files stand in a layer that does not depend on what is below.
+    /// Whether to copy into a layer that is independent of previous layers (`--link`).
     pub link: bool,
-    /// What is left out. The patterns stand for paths from the folder that is copied. A source that is a file always counts.
+    /// Exclusion patterns, relative to the source directory. They do not apply to a source that is a single
+    /// file.
     pub exclude: Patterns,
 }
 
-/// Something that is copied.
+/// One source of a copy operation.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Item {
     /// Files of a context, a stage or an image.
     Files {
-        /// Where they are.
+        /// Source to copy from.
         from: Source,
-        /// Which of them.
+        /// Files to copy.
         selection: Selection,
-        /// Local archives are unpacked.
+        /// Whether to extract local archives.
         unpack: bool,
     },
-    /// A file behind a URL. Its mode is 600, and its time is that of the header `Last-Modified`.
+    /// A downloaded file, created with mode 600 and the modification time from `Last-Modified`.
     Url {
-        /// The URL.
+        /// HTTP(S) URL to download.
         url: String,
         /// The file's name.
         name: String,
-        /// What its content must be.
+        /// Expected content digest.
         checksum: Option<Digest>,
-        /// An archive is unpacked.
+        /// Whether to extract the file if it is an archive.
         unpack: bool,
     },
-    /// Files of a git repository.
+    /// A Git checkout.
     Git(Git),
-    /// A file whose text stands in the Dockerfile. Its mode is 644.
+    /// An inline heredoc file, created with mode 644.
     Text {
-        /// Its name.
+        /// File name, taken from the heredoc delimiter.
         name: String,
-        /// Its text, variables replaced.
+        /// Contents after variable expansion.
         content: String,
     },
 }
 
-/// Which files of a source are meant.
+/// A selection of files within a source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Selection {
-    /// A file, or the content of a folder. Links on the way are followed.
+    /// A file or the contents of a directory. Symlinks in the path are followed.
     Path(String),
-    /// Each file and folder whose path matches. It is no error if there is none.
+    /// All matching files and directories. An empty match is not an error.
     Wildcard(Box<Wildcard>),
-    /// `--parents`: what is beneath `root` and matches, with the folders that it is in.
+    /// Matching paths under `root`, copied with their parent directories (`--parents`).
     Tree {
-        /// The folder whose parents do not count: what stands before `/./`. It may have wildcards.
+        /// The prefix before `/./`, which is stripped from copied paths. Can contain wildcards.
         root: String,
-        /// What matches, by paths from the root.
+        /// Patterns to include, relative to `root`.
         include: Patterns,
-        /// Without wildcards there must be a file.
+        /// Whether an empty match is an error, which is the case without wildcards.
         is_required: bool,
     },
 }
 
 impl Selection {
-    /// Reads a source of `COPY` or `ADD`. What leads above the root is cut off.
+    /// Parses a `COPY` or `ADD` source, dropping `..` components that would escape the root.
     pub(crate) fn parse(source: &str, keeps_parents: bool) -> Result<Selection, InvalidPattern> {
         if !keeps_parents {
             let source = path::rooted(source);
@@ -170,14 +172,14 @@ impl Selection {
         })
     }
 
-    /// The path of all that may be selected, perhaps with wildcards.
+    /// Returns a path, possibly with wildcards, that covers the whole selection.
     pub fn path(&self) -> String {
         match self {
             Selection::Path(path) => path.clone(),
             Selection::Wildcard(wildcard) => wildcard.path.clone(),
             Selection::Tree { root, include, .. } => {
                 let path = format!("{root}/{}", include.patterns().next().unwrap_or_default());
-                // What stands behind `**` can be anywhere.
+                // `**` matches at any depth, so its whole parent directory is needed.
                 let known =
                     path.split_once("**").map(|(front, _)| front.rsplit_once('/').map_or("", |(up, _)| up));
                 path::rooted(known.unwrap_or(&path))
@@ -186,108 +188,107 @@ impl Selection {
     }
 }
 
-/// `RUN`.
+/// An evaluated `RUN` instruction.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Run {
-    /// The command.
+    /// Executable and arguments.
     pub arguments: Vec<String>,
-    /// `KEY=value`. `HOME` is missing unless the image sets it: it follows the user.
+    /// Environment as `KEY=value`. `HOME` depends on the user and is included only if the image sets it.
     pub env: Arc<Vec<String>>,
-    /// Proxies, which go into the environment too, but belong neither to the image nor to the cache key.
+    /// Proxy variables, which are added to the environment but not to the image or cache key.
     pub proxies: Arc<Vec<String>>,
-    /// `user[:group]`; empty: root.
+    /// User as `user[:group]`. Empty means root.
     pub user: String,
     /// Working directory.
     pub working_dir: String,
-    /// What it sees beside the image.
+    /// Mounts requested with `--mount`.
     pub mounts: Vec<Mount>,
-    /// A script that the command names: its path and its text. It has mode 755 and does not stay in the image.
+    /// Path and contents of a heredoc script. It has mode 755 and is not included in the image.
     pub script: Option<(String, String)>,
-    /// Network.
+    /// Network mode.
     pub network: Network,
-    /// Confinement.
+    /// Security mode.
     pub security: Security,
-    /// Devices.
+    /// Requested CDI devices.
     pub devices: Vec<Device>,
 }
 
-/// What a `RUN` sees beside the image.
+/// An evaluated `RUN --mount` option.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mount {
-    /// Its kind.
+    /// Mount type and type-specific options.
     pub kind: MountKind,
-    /// Where it is seen; empty for a secret that is only a variable, and for an agent at its usual place.
+    /// Mount point. Empty for an environment-only secret or an SSH socket at its default path.
     pub target: String,
-    /// Nothing can be written. What is written to a bind mount is thrown away afterwards.
+    /// Whether the mount is read-only. Writes to a writable bind mount are discarded after the step.
     pub read_only: bool,
-    /// Owner and permissions of what is made for it.
+    /// Owner and mode of the created directory, file or socket.
     pub access: Access,
 }
 
-/// Owner and permissions of a cache, a secret or a socket. What is none has a default: owner 0:0, and mode 755 for a cache,
-/// 400 for a secret, 600 for a socket.
+/// Owner and mode of a cache, secret or SSH mount.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Access {
-    /// User.
+    /// User ID. Defaults to 0.
     pub uid: Option<u32>,
-    /// Group.
+    /// Group ID. Defaults to 0.
     pub gid: Option<u32>,
-    /// Permissions.
+    /// Permission bits. Defaults to 755 for a cache, 400 for a secret and 600 for a socket.
     pub mode: Option<u32>,
 }
 
-/// What is mounted.
+/// Type of a `RUN` mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MountKind {
-    /// Files of a source.
+    /// A bind mount from a context, stage or image.
     Bind {
-        /// The source.
+        /// Source to mount from.
         from: Source,
-        /// The path in it.
+        /// Path within the source.
         path: String,
     },
-    /// A folder that later builds find again.
+    /// A cache directory that persists across builds.
     Cache {
-        /// Its identity.
+        /// Cache ID, prefixed with its namespace.
         id: String,
-        /// What is in it at first.
+        /// Source of the initial contents.
         from: Source,
-        /// The path in that source.
+        /// Path within `from`.
         path: String,
-        /// What happens if several steps want it.
+        /// Behavior under concurrent use.
         sharing: Sharing,
     },
-    /// An empty folder in memory.
+    /// An empty in-memory file system.
     Tmpfs {
-        /// Its size in bytes; none: no limit of its own.
+        /// Size limit in bytes, or `None` for no explicit limit.
         size: Option<u64>,
     },
-    /// A secret of the client.
+    /// A secret that the client provides.
     Secret {
-        /// Its name.
+        /// Secret ID.
         id: String,
-        /// The variable that holds it.
+        /// Environment variable that receives the secret, if any.
         variable: Option<String>,
-        /// The build fails without it.
+        /// Whether the build fails if the secret is unavailable.
         required: bool,
     },
     /// The client's SSH agent.
     Ssh {
-        /// Its name.
+        /// SSH agent ID.
         id: String,
-        /// The build fails without it.
+        /// Whether the build fails if the agent is unavailable.
         required: bool,
     },
 }
 
-/// How steps share a cache.
+/// Concurrency mode of a cache mount.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum Sharing {
-    /// All use it at once.
+    /// Concurrent steps use the same cache.
     #[default]
     Shared,
-    /// A second user gets a cache of its own.
+    /// Each concurrent step gets a separate cache.
     Private,
-    /// A second user waits.
+    /// Steps wait for exclusive access.
     Locked,
 }

@@ -1,13 +1,13 @@
-//! A suggestion is the known word that a misspelt word is nearest to.
+//! Spelling suggestions for error messages.
 
 use std::fmt;
 
-/// More changes than this make another word.
+/// Exclusive upper bound on the edit distance of a suggestion.
 const DISTANCE_LIMIT: usize = 3;
-/// So many known words are looked at.
+/// Maximum number of candidates to compare.
 const MAX_CANDIDATES: usize = 1_000;
 
-/// What the user may have meant. Printed behind a message, it is ` (did you mean X?)` or nothing.
+/// An optional spelling suggestion. Displays as ` (did you mean X?)` or as an empty string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hint(pub Option<String>);
 
@@ -17,7 +17,8 @@ impl fmt::Display for Hint {
     }
 }
 
-/// Finds the nearest of the known words; none if the word is known itself, or like no other.
+/// Returns the candidate closest to `word`. The hint is empty if there is an exact match or no similar
+/// candidate.
 pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Hint {
     let wanted: String = word.chars().take(100).collect();
     let mut best = (DISTANCE_LIMIT, None);
@@ -33,7 +34,8 @@ pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Hint
     Hint(best.1)
 }
 
-/// As [`nearest`], for words whose case does not matter. The suggestion has the case of the word, if that has one.
+/// Finds a suggestion like [`nearest`], ignoring case. The result is lowercase if `word` is, and uppercase
+/// otherwise.
 pub fn nearest_in_any_case<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Hint {
     let upper: Vec<String> = known.into_iter().map(str::to_ascii_uppercase).collect();
     let hint = nearest(&word.to_ascii_uppercase(), upper.iter().map(String::as_str));
@@ -41,7 +43,7 @@ pub fn nearest_in_any_case<'a>(word: &str, known: impl IntoIterator<Item = &'a s
     Hint(hint.0.map(|found| if is_lower { found.to_ascii_lowercase() } else { found }))
 }
 
-/// Levenshtein's distance: how many characters must be added, removed or replaced.
+/// Returns the Levenshtein distance, or the limit if the lengths alone differ too much.
 fn distance(word: &str, other: &str) -> usize {
     let other: String = other.chars().take(100).collect();
     if word.chars().count().abs_diff(other.chars().count()) >= DISTANCE_LIMIT {

@@ -1,11 +1,11 @@
-//! Variables have names and values, and keep the order in which they were first set.
+//! Insertion-ordered variable map.
 
 use std::collections::HashMap;
 
-/// What a variable takes beside its characters: two texts have their lengths and places.
+/// Estimated memory overhead per variable, in bytes.
 const OVERHEAD: usize = 64;
 
-/// An environment: quick to look up, however many variables there are.
+/// An insertion-ordered set of variables with constant-time lookup.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Variables {
     list: Vec<(String, String)>,
@@ -14,7 +14,7 @@ pub struct Variables {
 }
 
 impl Variables {
-    /// Reads `KEY=value` lines. Of two lines for one key, the later counts.
+    /// Parses `KEY=value` entries. The last entry for a key wins.
     pub fn from_lines(lines: &[String]) -> Variables {
         let mut variables = Variables::default();
         for line in lines {
@@ -24,17 +24,17 @@ impl Variables {
         variables
     }
 
-    /// Writes `KEY=value` lines.
+    /// Formats the variables as `KEY=value` entries.
     pub fn to_lines(&self) -> Vec<String> {
         self.list.iter().map(|(name, value)| format!("{name}={value}")).collect()
     }
 
-    /// The value of a variable.
+    /// Returns the value of a variable, if it is set.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.indices.get(name).map(|place| self.list[*place].1.as_str())
     }
 
-    /// Sets a variable. One that was there keeps its place.
+    /// Sets a variable. An existing variable keeps its position.
     pub fn set(&mut self, name: &str, value: &str) {
         match self.indices.get(name) {
             Some(place) => {
@@ -50,12 +50,12 @@ impl Variables {
         }
     }
 
-    /// The names, in order.
+    /// Returns the names in insertion order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.list.iter().map(|(name, _)| name.as_str())
     }
 
-    /// How many bytes a copy of them takes, roughly.
+    /// Returns the approximate memory size in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

@@ -1,177 +1,177 @@
-//! A build is impossible if the file holds none, its stages do not fit together, or a step asks for what there cannot be.
+//! File-level, planning and evaluation errors.
 
 use crate::suggest::Hint;
 
-/// What is wrong with the file as a whole.
+/// Error in the Dockerfile as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidFile {
-    /// No byte in it.
+    /// The file is empty.
     #[error("the Dockerfile cannot be empty")]
     Empty,
-    /// Only comments and blank lines.
+    /// The file contains only comments and blank lines.
     #[error("file with no instructions")]
     NoInstructions,
-    /// No `FROM`.
+    /// The file has no `FROM` instruction.
     #[error("dockerfile contains no stages to build")]
     NoStages,
-    /// More instructions than anybody writes. Each takes memory many times its length.
+    /// The file exceeds the instruction limit, which bounds memory use.
     #[error("a Dockerfile may have at most {0} instructions")]
     TooLong(usize),
-    /// A heredoc's end is missing.
+    /// A heredoc has no closing delimiter.
     #[error("unterminated heredoc")]
     OpenHeredoc,
-    /// `# escape=` twice.
+    /// A parser directive appears twice.
     #[error("only one {0} parser directive can be used")]
     RepeatedDirective(&'static str),
-    /// `# escape=x`.
+    /// `# escape=` specifies an unsupported character.
     #[error("invalid escape token '{0}' does not match ` or \\")]
     Escape(String),
-    /// `# syntax=` names a front end that is not this one.
+    /// `# syntax=` specifies an external frontend.
     #[error(
-        "the front end {0:?} is not supported: only the syntax of docker/dockerfile is built in. \
-         Remove the syntax line, or write # syntax=docker/dockerfile:1"
+        "frontend {0:?} is not supported: only docker/dockerfile is built in; remove the syntax directive \
+         or use # syntax=docker/dockerfile:1"
     )]
     FrontEnd(String),
-    /// `# check=` cannot be understood.
+    /// `# check=` has an invalid option.
     #[error("failed to parse check options: invalid check option {0:?}")]
     Check(String),
 }
 
-/// Why the stages do not fit together.
+/// Error in resolving the stages of a build.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidPlan {
-    /// No such target.
+    /// The target stage does not exist.
     #[error("target stage {name:?} could not be found{hint}")]
     Target {
-        /// Its name.
+        /// The requested stage name.
         name: String,
-        /// What it may have been.
+        /// Suggested correction.
         hint: Hint,
     },
-    /// `FROM $NOTHING`.
+    /// The base name in `FROM` expands to an empty string.
     #[error("base name ({0}) should not be blank{1}")]
     BlankBase(String, Hint),
-    /// The base is no image name.
+    /// The base is not a valid image reference.
     #[error("failed to parse stage name {name:?}: {cause}")]
     Base {
-        /// The name, variables replaced.
+        /// The base name after variable expansion.
         name: String,
-        /// Why.
+        /// The parse error.
         #[source]
         cause: gantry_model::reference::InvalidReference,
     },
-    /// `--platform=$NOTHING`.
+    /// `--platform` expands to an empty string.
     #[error("empty platform value from expression {0}{1}")]
     BlankPlatform(String, Hint),
-    /// `--platform=x`.
+    /// `--platform` is not a valid platform.
     #[error("failed to parse platform {written}: {cause}{hint}")]
     Platform {
         /// The value as written.
         written: String,
-        /// Why.
+        /// The parse error.
         #[source]
         cause: gantry_model::platform::InvalidPlatform,
-        /// What a variable may have been.
+        /// Suggested correction for an undefined variable.
         hint: Hint,
     },
-    /// `COPY --from=$X`.
+    /// `--from` contains a variable.
     #[error(
         "variable expansion is not supported for --from, define a new stage with FROM using ARG from global scope as a \
          workaround"
     )]
     FromVariable,
-    /// `COPY --from=9`.
+    /// `--from` specifies a stage index that is out of range.
     #[error("invalid stage index {0}")]
     StageIndex(usize),
     /// A stage copies from one that comes later, or from itself.
     #[error("cannot copy from stage {from:?}, it needs to be defined before current stage {stage:?}")]
     LaterStage {
-        /// The stage that is copied from.
+        /// Name of the source stage.
         from: String,
-        /// The stage that copies.
+        /// Name of the current stage.
         stage: String,
     },
-    /// `SOURCE_DATE_EPOCH` is no time.
+    /// `SOURCE_DATE_EPOCH` is not a valid Unix timestamp.
     #[error("invalid SOURCE_DATE_EPOCH: {0}")]
     Epoch(String),
-    /// Warnings are errors in this file.
+    /// There are lint warnings and `# check=error=true` is set.
     #[error("lint violation found for rules: {0}")]
     Warnings(String),
-    /// Variables that double their values, or steps without end.
-    #[error("the Dockerfile grows too large when its variables are replaced")]
+    /// Evaluation exceeded its work budget.
+    #[error("the Dockerfile is too large after variable expansion")]
     TooLarge,
     /// A stage is evaluated before its base image is known.
     #[error("the base image of stage {0:?} is not known yet")]
     UnknownBase(String),
 }
 
-/// Why a step is impossible.
+/// Error in evaluating an instruction.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidStep {
-    /// `RUN []`.
+    /// `RUN` has an empty argument list.
     #[error("RUN requires at least one argument")]
     NoCommand,
-    /// `--chmod=x`.
+    /// `--chmod` is not a valid mode.
     #[error("invalid chmod parameter: '{0}'. it should be octal string and between 0 and 07777")]
     Mode(String),
-    /// `COPY https://…`.
+    /// A `COPY` source is an HTTP(S) URL.
     #[error("source can't be a URL for COPY")]
     CopyUrl,
-    /// `COPY git@…`.
+    /// A `COPY` source is a Git URL.
     #[error("source can't be a git ref for COPY")]
     CopyGit,
-    /// `--checksum` with several sources.
+    /// `--checksum` is used with multiple sources.
     #[error("checksum can't be specified for multiple sources")]
     ChecksumSeveral,
-    /// `--checksum` with a file.
+    /// `--checksum` is used with a local source.
     #[error("checksum requires HTTP(S) or Git sources")]
     ChecksumLocal,
-    /// `--checksum=x`.
+    /// `--checksum` is not a valid digest.
     #[error("invalid checksum {0:?}: expected sha256 and 64 hexadecimal digits")]
     Checksum(String),
-    /// The flag and the URL name two commits.
+    /// `--checksum` and the Git URL specify different commits.
     #[error("checksum mismatch {0:?} != {1:?}")]
     ChecksumMismatch(String, String),
-    /// The flag and the URL disagree.
+    /// `--keep-git-dir` conflicts with the Git URL.
     #[error("inconsistent keep-git-dir configuration")]
     KeepGitDir,
-    /// The query or fragment of a git URL.
+    /// A Git URL has an invalid query or fragment.
     #[error("invalid git source {url:?}: {reason}")]
     Git {
-        /// The URL.
+        /// The URL, with credentials redacted.
         url: String,
-        /// What is wrong with it.
+        /// The parse error.
         reason: InvalidGitQuery,
     },
-    /// `EXPOSE x`.
+    /// `EXPOSE` has an invalid port.
     #[error("invalid port: {0:?}")]
     Port(String),
-    /// `STOPSIGNAL x`.
+    /// `STOPSIGNAL` has an unknown signal.
     #[error("invalid signal: {0}")]
     Signal(String),
-    /// `VOLUME $NOTHING`.
+    /// A `VOLUME` path expands to an empty string.
     #[error("VOLUME specified can not be an empty string")]
     EmptyVolume,
-    /// A pattern of `--exclude` or a source.
+    /// A source or `--exclude` pattern is malformed.
     #[error("syntax error in pattern {0:?}")]
     Pattern(String),
 }
 
-/// What is wrong with the query of a git URL.
+/// Error in the query of a Git URL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidGitQuery {
-    /// This parameter does not exist.
+    /// The parameter is unknown.
     #[error("unexpected query {0:?}")]
     UnknownKey(String),
     /// This parameter has no value.
     #[error("query {0:?} has no value")]
     MissingValue(String),
-    /// A parameter does not accept its value.
+    /// A parameter has an invalid value.
     #[error("invalid {key} value: {value:?}")]
     Value {
-        /// The parameter.
+        /// Parameter name.
         key: String,
-        /// Its value.
+        /// The rejected value.
         value: String,
     },
     /// The URL names two different refs or subdirectories.

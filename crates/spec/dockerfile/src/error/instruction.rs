@@ -1,198 +1,198 @@
-//! An instruction is invalid if its form is wrong, whatever the variables are.
+//! Syntax errors in instructions, flags and mounts.
 
 use crate::suggest::Hint;
 
-/// What is wrong with an instruction's form.
+/// Syntax error in an instruction.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidInstruction {
-    /// No such instruction.
+    /// The keyword is not a known instruction.
     #[error("unknown instruction: {word}{hint}")]
     Unknown {
         /// The first word of the line.
         word: String,
-        /// What it may have been.
+        /// Suggested correction.
         hint: Hint,
     },
-    /// A flag is wrong.
+    /// A flag is invalid.
     #[error(transparent)]
     Flag(#[from] InvalidFlag),
-    /// `--mount` is wrong.
+    /// A `--mount` or `--device` value is invalid.
     #[error(transparent)]
     Mount(#[from] InvalidMount),
-    /// An instruction stands before the first `FROM`.
+    /// An instruction other than `ARG` precedes the first `FROM`.
     #[error("no build stage in current context")]
     BeforeFrom,
-    /// Nothing follows the instruction.
+    /// The instruction has no arguments.
     #[error("{0} requires at least one argument")]
     NoArgument(&'static str),
-    /// Nothing follows the instruction, or it is more than one text.
+    /// The instruction does not have exactly one argument.
     #[error("{0} requires exactly one argument")]
     NotOneArgument(&'static str),
-    /// `COPY a`.
+    /// `COPY` or `ADD` has no destination.
     #[error(
         "{0} requires at least two arguments, but only one was provided. Destination could not be determined"
     )]
     NoDestination(&'static str),
-    /// `COPY a <<EOF`.
+    /// The destination of `COPY` or `ADD` is a heredoc.
     #[error("{0} cannot accept a heredoc as a destination")]
     HeredocDestination(&'static str),
-    /// `ENV A`.
+    /// `ENV` or `LABEL` has a name but no value.
     #[error("{0} must have two arguments")]
     NoValue(&'static str),
-    /// `ENV A=1 B`.
+    /// A pair lacks `=`, as in `ENV A=1 B`.
     #[error("Syntax error - can't find = in {word:?}. Must be of the form: name=value")]
     NoEquals {
         /// The word without an equals sign.
         word: String,
     },
-    /// `ENV =1`.
+    /// A name is empty, as in `ENV =1`.
     #[error("{0} names can not be blank")]
     BlankName(&'static str),
-    /// `CMD [1]`.
+    /// An exec-form array contains a non-string, as in `CMD [1]`.
     #[error("when using JSON array syntax, arrays must be comprised of strings only")]
     NotStrings,
-    /// `SHELL sh -c`.
+    /// `SHELL` is not in JSON form.
     #[error("SHELL requires the arguments to be in JSON form: SHELL [\"/bin/sh\", \"-c\"]")]
     ShellNotJson,
-    /// `FROM a b`.
+    /// `FROM` does not have the form `BASE [AS NAME]`.
     #[error("FROM requires either one or three arguments")]
     FromArguments,
-    /// `FROM a AS 1`.
+    /// The stage name is invalid, as in `FROM a AS 1`.
     #[error("invalid name for build stage: {0:?}, name can't start with a number or contain symbols")]
     StageName(String),
-    /// `ONBUILD ONBUILD …`.
+    /// An `ONBUILD` trigger is itself an `ONBUILD`.
     #[error("Chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed")]
     OnBuildChain,
-    /// `ONBUILD FROM …`.
+    /// An `ONBUILD` trigger is `FROM` or `MAINTAINER`.
     #[error("{0} isn't allowed as an ONBUILD trigger")]
     OnBuildTrigger(String),
-    /// A base image holds a trigger that is no single instruction.
+    /// A base image's trigger is not exactly one instruction.
     #[error("onbuild trigger should be a single expression")]
     OnBuildNotOne,
-    /// `HEALTHCHECK NONE x`.
+    /// `HEALTHCHECK NONE` has arguments.
     #[error("HEALTHCHECK NONE takes no arguments")]
     HealthNoneArguments,
-    /// `HEALTHCHECK CMD`.
+    /// `HEALTHCHECK CMD` has no command.
     #[error("Missing command after HEALTHCHECK CMD")]
     HealthNoCommand,
-    /// `HEALTHCHECK x`.
+    /// The `HEALTHCHECK` type is neither `CMD` nor `NONE`.
     #[error("Unknown type {0:?} in HEALTHCHECK (try CMD)")]
     HealthType(String),
-    /// `VOLUME [""]`.
+    /// A `VOLUME` path is empty.
     #[error("VOLUME specified can not be an empty string")]
     EmptyVolume,
 }
 
-/// What is wrong with a flag.
+/// Error in an instruction flag.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidFlag {
     /// The instruction has no such flag.
     #[error("unknown flag: --{name}{hint}")]
     Unknown {
-        /// Its name.
+        /// Flag name, without dashes.
         name: String,
-        /// What it may have been.
+        /// Suggested correction.
         hint: Hint,
     },
-    /// It can be there once only.
+    /// A non-repeatable flag appears more than once.
     #[error("duplicate flag specified: --{0}")]
     Repeated(String),
-    /// `--chown` without a value.
+    /// A flag that requires a value has none.
     #[error("missing a value on flag: --{0}")]
     NoValue(String),
-    /// `--link=2`.
+    /// A boolean flag has a non-boolean value, as in `--link=2`.
     #[error("expecting boolean value for flag --{name}, not: {value}")]
     NotBoolean {
-        /// The flag.
+        /// Flag name, without dashes.
         name: String,
-        /// What it was given.
+        /// The rejected value.
         value: String,
     },
-    /// `--interval=1`, `--retries=x`.
+    /// A flag value has the wrong format, as in `--retries=x`.
     #[error("invalid value for --{name}: {value:?}: expected {expected}")]
     Value {
-        /// The flag.
+        /// Flag name, without dashes.
         name: &'static str,
-        /// What it was given.
+        /// The rejected value.
         value: String,
-        /// What it takes.
+        /// Description of the expected format.
         expected: &'static str,
     },
-    /// `--network=bridge`.
+    /// `--network` has an unsupported mode.
     #[error("invalid network mode {0:?}")]
     Network(String),
-    /// `--security=x`.
+    /// `--security` has an unsupported mode.
     #[error("security {0:?} is not valid")]
     Security(String),
 }
 
-/// What is wrong with `RUN --mount` or `RUN --device`.
+/// Error in `RUN --mount` or `RUN --device`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidMount {
-    /// The quotes of the value.
+    /// The CSV quoting is malformed.
     #[error("failed to parse csv mounts: bare or open quote in {0:?}")]
     Quotes(String),
-    /// A key that must have a value.
+    /// A key that requires a value has none.
     #[error("invalid field '{0}' must be a key=value pair")]
     NotPair(String),
-    /// No such key.
+    /// A key is unknown.
     #[error("unexpected key '{key}' in '{field}'{hint}")]
     Key {
-        /// The key.
+        /// The unknown key.
         key: String,
-        /// The whole field.
+        /// The complete `key=value` field.
         field: String,
-        /// What it may have been.
+        /// Suggested correction.
         hint: Hint,
     },
-    /// Another type of mount has this key.
+    /// A key does not apply to this mount type.
     #[error("unexpected key '{key}' for mount type '{kind}'")]
     KeyOfOther {
-        /// The key.
+        /// The inapplicable key.
         key: &'static str,
         /// The mount's type.
         kind: &'static str,
     },
-    /// A value that the key does not take.
+    /// A key has an invalid value.
     #[error("invalid value for {key}: {value}")]
     Value {
-        /// The key.
+        /// Name of the key.
         key: String,
-        /// The value.
+        /// The rejected value.
         value: String,
     },
-    /// `type=x`.
+    /// The mount type is unknown.
     #[error("unsupported mount type {value:?}{hint}")]
     Type {
-        /// The type.
+        /// The rejected type.
         value: String,
-        /// What it may have been.
+        /// Suggested correction.
         hint: Hint,
     },
-    /// `sharing=x`.
+    /// The cache sharing mode is unknown.
     #[error("unsupported sharing value {value:?}{hint}")]
     Sharing {
-        /// The value.
+        /// The rejected mode.
         value: String,
-        /// What it may have been.
+        /// Suggested correction.
         hint: Hint,
     },
-    /// `from=$X`.
+    /// `from` contains a variable.
     #[error("'from' doesn't support variable expansion, define alias stage instead")]
     FromVariable,
-    /// A secret that says nothing about itself.
+    /// A secret mount has no `id`, `source` or `target`.
     #[error("invalid secret mount. one of source, target required")]
     NamelessSecret,
-    /// A secret with two names.
+    /// A secret mount has both `source` and `id`.
     #[error("both source and id can't be set")]
     SourceAndId,
-    /// `type=ssh,source=x`.
+    /// An SSH mount has a `source`.
     #[error("ssh does not support source")]
     SshSource,
-    /// A mount over the root, or nowhere.
+    /// The mount target resolves to `/`.
     #[error("invalid mount target {0:?}")]
     Target(String),
-    /// `--device=a,name=b`.
+    /// The device name is specified twice, as in `--device=a,name=b`.
     #[error("device name already set to {0}")]
     DeviceName(String),
 }

@@ -1,58 +1,58 @@
-//! A word is invalid if its quotes or its variables cannot be understood.
+//! Errors from variable expansion and quote removal.
 
 use crate::quote;
 
-/// A word whose quotes or variables cannot be replaced.
+/// Error from expanding a word.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("failed to process {}: {cause}", quote::text(.word))]
 pub struct InvalidWord {
-    /// The word, or its beginning.
+    /// The offending word, truncated if it is long.
     pub word: String,
-    /// Why.
+    /// The specific problem.
     pub cause: SubstitutionError,
 }
 
-/// Why a word cannot be replaced.
+/// Reason why a word cannot be expanded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SubstitutionError {
-    /// `'` or `"` is open at the end.
+    /// A single or double quote is not closed.
     #[error("unexpected end of statement while looking for matching {0}")]
     OpenQuote(&'static str),
-    /// `${` is open at the end.
+    /// `${` is not closed.
     #[error("syntax error: missing '}}'")]
     OpenBrace,
     /// `${V/` has no second slash.
     #[error("syntax error: missing '/' in ${{}}")]
     OpenPattern,
-    /// `${}`, `${:}` or `${{`.
+    /// The variable name is missing, as in `${}`, `${:}` or `${{`.
     #[error("syntax error: bad substitution")]
     Bad,
-    /// `${V=x}` and others that only shells know.
+    /// A shell-only modifier such as `${V=x}` is used.
     #[error("unsupported modifier ({0}) in substitution")]
     Modifier(String),
-    /// `${V?message}` and there is no `V`.
+    /// A required variable (`${V?message}`) is not set.
     #[error("{name}: {message}")]
     Required {
-        /// The variable.
+        /// Name of the variable.
         name: String,
-        /// What the Dockerfile says about it.
+        /// The custom or default error message.
         message: String,
     },
-    /// A pattern escapes what needs no escape.
+    /// A pattern contains an invalid escape sequence.
     #[error("invalid pattern ({pattern}) in substitution: invalid escape '\\{escaped}'")]
     Pattern {
-        /// The pattern.
+        /// The offending pattern.
         pattern: String,
-        /// The character behind the escape.
+        /// The character after the backslash.
         escaped: char,
     },
-    /// Matching a long pattern with a long value would take too long.
-    #[error("the pattern in the substitution takes too long")]
+    /// Pattern matching exceeded its step limit.
+    #[error("the substitution pattern is too expensive to match")]
     Costly,
-    /// `${A:-${B:-${C:-…`
+    /// Substitutions exceed the nesting limit.
     #[error("substitutions are nested too deeply")]
     Deep,
-    /// Variables that double their values grow beyond all bounds.
-    #[error("the variables of this Dockerfile grow too large")]
+    /// The expanded word exceeds the size limit.
+    #[error("the result of variable expansion is too large")]
     Large,
 }

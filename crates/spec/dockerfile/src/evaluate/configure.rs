@@ -1,4 +1,4 @@
-//! To configure is to change how containers of the image run, and none of its files.
+//! Evaluates the instructions that change only the image config.
 
 use super::{Evaluator, fail, signal::is_signal};
 use crate::error::{Error, InvalidStep, shown};
@@ -9,13 +9,13 @@ use gantry_model::container::{HealthCheck, HealthTest};
 use gantry_model::duration;
 use std::time::Duration;
 
-/// `ARG` with these names speaks to the builder, and `RUN` does not see it.
+/// Returns whether an `ARG` configures the builder and is hidden from `RUN`.
 pub(super) fn is_for_builder(name: &str) -> bool {
     matches!(name, "BUILDKIT_SBOM_SCAN_CONTEXT" | "BUILDKIT_SBOM_SCAN_STAGE")
 }
 
 impl Evaluator<'_> {
-    /// Carries an instruction out, and tells its entry in the history.
+    /// Applies an instruction to the config and returns its history entry, if any.
     pub(super) fn configure(
         &mut self,
         command: &Command,
@@ -43,7 +43,7 @@ impl Evaluator<'_> {
             }
             Command::Entrypoint(line) => {
                 let arguments = self.command_line("ENTRYPOINT", line, written);
-                // An inherited command was made for another entrypoint.
+                // Setting `ENTRYPOINT` resets an inherited `CMD`.
                 if !self.last.contains_key("CMD") {
                     self.state.program.cmd = None;
                 }
@@ -56,7 +56,7 @@ impl Evaluator<'_> {
         }))
     }
 
-    /// Instructions that replace one part of the configuration.
+    /// Applies an instruction that sets a single config field.
     fn configure_one(&mut self, command: &Command, written: &SourceText) -> Result<String, Error> {
         let program = &mut self.state.program;
         Ok(match command {
@@ -130,7 +130,7 @@ impl Evaluator<'_> {
         Ok(joined("ENV", &pairs))
     }
 
-    /// Replaces variables. All pairs of a line see the values from before it.
+    /// Expands key-value pairs. All pairs see the variables as they were before the instruction.
     fn pairs(&mut self, pairs: &Pairs, written: &SourceText) -> Result<Vec<(String, String)>, Error> {
         if pairs.is_legacy {
             let keyword = &written.keyword;
@@ -147,7 +147,7 @@ impl Evaluator<'_> {
             .collect()
     }
 
-    /// The arguments of `CMD` and `ENTRYPOINT`. Their variables are left to the shell.
+    /// Returns the arguments of `CMD` or `ENTRYPOINT`. Variables are left for the shell to expand.
     fn command_line(&mut self, name: &'static str, line: &CommandLine, written: &SourceText) -> Vec<String> {
         self.once(name, written);
         match line {
@@ -156,7 +156,8 @@ impl Evaluator<'_> {
                 if self.state.program.shell.as_ref().is_none_or(Vec::is_empty) {
                     self.linter.warn(Rule::JsonArgsRecommended, written, || {
                         format!(
-                            "JSON arguments recommended for {} to prevent unintended behavior related to OS signals",
+                            "JSON arguments recommended for {} to prevent unintended behavior related to \
+                             OS signals",
                             written.keyword
                         )
                     });
@@ -166,12 +167,13 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Only the last instruction of some kinds counts; the warning points at the one before.
+    /// Warns about an earlier instruction of the same kind, which this one overrides.
     fn once(&mut self, name: &'static str, written: &SourceText) {
         if let Some(before) = self.last.insert(name, written.lines) {
             self.linter.warn_at(Rule::MultipleInstructionsDisallowed, before, &written.comments, || {
                 format!(
-                    "Multiple {} instructions should not be used in the same stage because only the last one will be used",
+                    "Multiple {} instructions should not be used in the same stage because only the last \
+                     one will be used",
                     written.keyword
                 )
             });
@@ -210,7 +212,7 @@ fn joined(keyword: &str, pairs: &[(String, String)]) -> String {
     })
 }
 
-/// A health check as Go prints the structure that BuildKit keeps it in.
+/// Formats a health check for the image history, matching Go's formatting of BuildKit's struct.
 fn health_text(health: &HealthCheck) -> String {
     let test = match health.test.clone() {
         None => Vec::new(),

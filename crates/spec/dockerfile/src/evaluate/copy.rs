@@ -1,4 +1,4 @@
-//! To copy is to bring files into the image: from a context, a stage, an image, a URL, a repository or the Dockerfile itself.
+//! Evaluates `COPY`, `ADD` and `WORKDIR`.
 
 use super::{Evaluator, fail};
 use crate::error::{Error, InvalidStep, shown};
@@ -13,7 +13,7 @@ use crate::step::{self, History, Item, Operation, Selection, Source};
 use gantry_model::digest::Digest;
 use gantry_model::url::without_logins;
 
-/// What only one of the two instructions has.
+/// Options specific to `COPY` or `ADD`.
 enum Kind<'a> {
     Copy { from: Source, parents: bool },
     Add(&'a Add),
@@ -105,7 +105,8 @@ impl Evaluator<'_> {
         Ok(Item::Files { from, selection, unpack })
     }
 
-    /// Nobody can copy what `.dockerignore` leaves out. With exceptions in it, that cannot be told without the files.
+    /// Warns if `.dockerignore` excludes a source. Skipped if there are `!` patterns, since the result then
+    /// depends on the actual files.
     fn ignored(&mut self, source: &str, operation: &str, written: &SourceText) {
         let ignored = &self.global_scope.options.ignored;
         if ignored.is_empty() || ignored.has_exceptions() {
@@ -144,7 +145,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// The instruction with those of its flags that the history tells.
+/// Returns the keyword and flags that start the history entry.
 fn beginning(kind: &Kind, owner: &str, mode: &str) -> String {
     let text = match kind {
         Kind::Copy { parents: true, .. } => "COPY --parents",
@@ -168,7 +169,7 @@ fn url(source: &str, add: &Add, checksum: &str) -> Result<Item, InvalidStep> {
     Ok(Item::Url { url: source.to_owned(), name: git::file_name(source), checksum, unpack })
 }
 
-/// Flags and the URL may say the same, but nothing different.
+/// Merges `ADD` flags into the options of a Git URL, rejecting conflicts.
 fn merged(mut git: Git, add: &Add, checksum: &str) -> Result<Git, InvalidStep> {
     match (git.keeps_git_dir, add.keep_git_dir) {
         (Some(one), Some(other)) if one != other => return Err(InvalidStep::KeepGitDir),

@@ -1,4 +1,4 @@
-//! A mount is what `RUN --mount` asks for: a line of keys and values, which may hold variables.
+//! Evaluates `RUN --mount` options, whose values can contain variables.
 
 use super::{Evaluator, fail};
 use crate::boolean;
@@ -31,7 +31,7 @@ const KEYS: &[&str] = &[
     "env",
 ];
 
-/// What the keys say.
+/// Parsed fields of a `--mount` flag.
 #[derive(Default)]
 struct Fields {
     kind: Kind,
@@ -174,7 +174,7 @@ impl Fields {
         Ok(())
     }
 
-    /// Refuses keys that a kind does not have.
+    /// Rejects keys that are invalid for the mount type.
     fn check(&self) -> Result<(), InvalidMount> {
         use Kind::{Bind, Cache, Secret, Ssh, Tmpfs};
         let kind = KINDS.iter().find(|(_, kind)| *kind == self.kind).map_or("", |(name, _)| name);

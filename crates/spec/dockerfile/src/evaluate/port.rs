@@ -1,4 +1,4 @@
-//! An exposed port is what `EXPOSE` names: a port or a range, with a protocol. What stands before it once meant the host.
+//! Evaluates `EXPOSE` ports and ranges. A legacy host address or port prefix is accepted but ignored.
 
 use super::{Evaluator, fail};
 use crate::error::{Error, InvalidStep, shown};
@@ -9,11 +9,11 @@ use gantry_model::overlay::Transport;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-/// What a port takes from the budget. All ports of a protocol can be named sixteen times.
+/// Budget charged per port. This allows the full port range to be exposed 16 times.
 const PORT_COST: usize = 250;
 
 impl Evaluator<'_> {
-    /// Exposes ports, and tells them as the history does.
+    /// Adds ports to the image config and returns them formatted for the history.
     pub(super) fn expose(&mut self, ports: &[String], written: &SourceText) -> Result<Vec<String>, Error> {
         let mut exposed = Vec::new();
         for port in ports {
@@ -58,7 +58,7 @@ fn range(text: &str) -> Option<RangeInclusive<u16>> {
     (!range.is_empty()).then_some(range)
 }
 
-/// `PORT`, `ADDRESS:PORT` or `ADDRESS:`.
+/// Returns whether `text` is a valid host prefix: `PORT`, `ADDRESS:PORT` or `ADDRESS:`.
 fn is_host(text: &str) -> bool {
     let (address, port) = text.rsplit_once(':').map_or((None, text), |(address, port)| (Some(address), port));
     let is_address = |text: &str| text.is_empty() || text.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();

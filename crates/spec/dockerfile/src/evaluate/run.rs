@@ -1,4 +1,4 @@
-//! To run is to start a command in the image as it is so far.
+//! Evaluates `RUN`.
 
 use super::{Evaluator, fail};
 use crate::error::{Error, InvalidStep};
@@ -8,14 +8,14 @@ use crate::path;
 use crate::step::{self, History, Mount, MountKind, Operation};
 use std::sync::Arc;
 
-/// Where a script is seen that stands in the Dockerfile.
+/// Directory in which heredoc scripts are mounted.
 const SCRIPTS_DIR: &str = "/dev/pipes";
 
-/// A command with what belongs to it.
+/// A resolved command with its optional heredoc script.
 struct Command {
     arguments: Vec<String>,
     script: Option<(String, String)>,
-    /// The beginning of a script, for its title.
+    /// First line of the script, for the progress title.
     summary: Option<String>,
 }
 
@@ -59,7 +59,7 @@ impl Evaluator<'_> {
             |line: &str, script, summary| Command { arguments: self.state.in_shell(line), script, summary };
         match &run.heredocs[..] {
             [] => in_shell(line, None, None),
-            // The heredoc is all there is: it is a script, for the shell or for another program.
+            // A lone heredoc is a script, run by its shebang interpreter or by the shell.
             [one] if line.starts_with("<<") && is_all(line, one) => {
                 let text = one.stripped();
                 let summary = Some(summary(&one.content));
@@ -70,7 +70,7 @@ impl Evaluator<'_> {
                     in_shell(&text, None, summary)
                 }
             }
-            // The shell reads heredocs itself.
+            // Otherwise, pass the heredocs through for the shell to interpret.
             several => {
                 let mut text = line.clone();
                 for heredoc in several {
@@ -81,7 +81,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// The history tells the values of all arguments, because the command may have used them.
+    /// Builds the history entry, which lists all build arguments because the command may use any of them.
     fn created_by(&mut self, arguments: &[String]) -> Result<String, Error> {
         let mut text = "RUN".to_owned();
         let (known, variables) = (&self.state.arguments, &self.state.variables);
@@ -124,7 +124,7 @@ impl Evaluator<'_> {
         Ok(self.titles.next(&text, variables))
     }
 
-    /// A variable of the image or an argument beats the proxy of the same name.
+    /// Returns the proxy variables that `ENV` or `ARG` does not override.
     fn proxies(&self) -> Arc<Vec<String>> {
         let all = &self.global_scope.proxies;
         let is_free = |line: &&String| {

@@ -1,4 +1,4 @@
-//! A stop signal is a number or a name that Linux knows.
+//! Validates `STOPSIGNAL` values.
 
 const NAMES: &[&str] = &[
     "ABRT", "ALRM", "BUS", "CHLD", "CLD", "CONT", "FPE", "HUP", "ILL", "INT", "IO", "IOT", "KILL", "PIPE",
@@ -6,7 +6,7 @@ const NAMES: &[&str] = &[
     "URG", "USR1", "USR2", "VTALRM", "WINCH", "XCPU", "XFSZ", "RTMIN", "RTMAX",
 ];
 
-/// Whether a text names a signal: `9`, `SIGTERM`, `term`, `SIGRTMIN+3`.
+/// Returns whether `text` is a Linux signal, such as `9`, `SIGTERM`, `term` or `SIGRTMIN+3`.
 pub(super) fn is_signal(text: &str) -> bool {
     if let Ok(number) = text.parse::<i32>() {
         return number > 0;

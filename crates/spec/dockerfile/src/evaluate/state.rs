@@ -1,4 +1,4 @@
-//! The state of a stage is what one instruction leaves for the next: variables and the image's configuration.
+//! Variables and image config that accumulate while a stage is evaluated.
 
 use crate::options::Base;
 use crate::path;
@@ -8,27 +8,27 @@ use std::sync::Arc;
 
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// What one instruction leaves for the next.
+/// State carried from one instruction to the next.
 #[derive(Debug, Clone)]
 pub(super) struct State {
-    /// What words can use and `RUN` sees: `ENV` and `ARG`, the later one wins.
+    /// `ENV` and `ARG` values visible to expansion and `RUN`. The last assignment wins.
     pub variables: Variables,
-    /// Names of `ARG`, with the values that they were given.
+    /// Declared `ARG`s and their values.
     pub arguments: Variables,
-    /// `ENV`, which stays in the image.
+    /// `ENV` values, which persist in the image.
     pub env: Variables,
     /// The rest of the image's configuration.
     pub program: ProcessConfig,
     pub author: Option<String>,
-    /// `WORKDIR` was there.
+    /// Whether a `WORKDIR` instruction has been evaluated.
     pub has_work_dir: bool,
-    /// The `CMD` in force is one of this file.
+    /// Whether this Dockerfile set the current `CMD`.
     pub has_cmd: bool,
     lines: Option<Arc<Vec<String>>>,
 }
 
 impl State {
-    /// Begins with an image.
+    /// Creates the initial state from a base image.
     pub fn new(base: &Base, adds_default_path: bool) -> State {
         let mut env = Variables::from_lines(&base.program.env);
         if adds_default_path && env.get("PATH").is_none() {
@@ -50,14 +50,14 @@ impl State {
         }
     }
 
-    /// Begins where another stage ended. Its triggers do not pass on.
+    /// Returns the initial state of a child stage, which does not inherit `ONBUILD` triggers.
     pub fn next(&self) -> State {
         let mut next = self.clone();
         next.program.on_build = None;
         next
     }
 
-    /// How much a copy takes.
+    /// Estimates the cost of cloning the state, in bytes.
     pub fn bytes(&self) -> usize {
         let program = &self.program;
         let lists = [&program.entrypoint, &program.cmd, &program.on_build].into_iter().flatten().flatten();
@@ -67,25 +67,25 @@ impl State {
             + program.exposed_ports.len()
     }
 
-    /// Sets a variable for this file alone.
+    /// Sets a build-time variable without adding it to the image.
     pub fn set(&mut self, name: &str, value: &str) {
         self.lines = None;
         self.variables.set(name, value);
     }
 
-    /// The variables as a process sees them; and whether they had to be written anew.
+    /// Returns the environment as `KEY=value` strings, and whether the cached list had to be rebuilt.
     pub fn lines(&mut self) -> (Arc<Vec<String>>, bool) {
         let is_new = self.lines.is_none();
         let lines = self.lines.get_or_insert_with(|| Arc::new(self.variables.to_lines()));
         (Arc::clone(lines), is_new)
     }
 
-    /// The image's whole configuration.
+    /// Returns the complete image config.
     pub fn program(&self) -> ProcessConfig {
         ProcessConfig { env: self.env.to_lines(), ..self.program.clone() }
     }
 
-    /// A command line behind the shell.
+    /// Wraps a command line in the current `SHELL`.
     pub fn in_shell(&self, line: &str) -> Vec<String> {
         let usual = || vec!["/bin/sh".to_owned(), "-c".to_owned()];
         let shell = self.program.shell.clone().filter(|shell| !shell.is_empty());
@@ -94,7 +94,7 @@ impl State {
         arguments
     }
 
-    /// The working directory; `/` if there is none.
+    /// Returns the working directory, defaulting to `/`.
     pub fn dir(&self) -> &str {
         if self.program.working_dir.is_empty() { "/" } else { &self.program.working_dir }
     }

@@ -1,4 +1,4 @@
-//! A title is how users see a step: `[stage-1 2/5] RUN make`.
+//! Step titles for progress output, such as `[stage-1 2/5] RUN make`.
 
 use crate::global_scope::{GlobalScope, PlannedStage};
 use crate::instruction::Command;
@@ -8,11 +8,11 @@ use gantry_model::platform::Platform;
 
 /// Numbers the steps of a stage.
 pub(super) struct Titles {
-    /// The next step comes from `ONBUILD`.
+    /// Whether the next step is an `ONBUILD` trigger.
     pub is_trigger: bool,
-    /// Shown if there are several.
+    /// Platform to display. Only set in multi-platform builds.
     platform: Option<Platform>,
-    /// The stage's name and a blank; empty if there is one stage only.
+    /// Stage name followed by a space. Empty in a single-stage build.
     name: String,
     index: usize,
     total: usize,
@@ -39,7 +39,7 @@ impl Titles {
         }
     }
 
-    /// The title of the base image.
+    /// Returns the title of the `FROM` step.
     pub fn from(&mut self, source: &Source) -> String {
         match source {
             Source::Image(image, _) => self.next(
@@ -51,7 +51,7 @@ impl Titles {
         }
     }
 
-    /// The title of the next step. Its keyword is shown in capitals.
+    /// Returns the title of the next step, with its keyword in uppercase.
     pub fn next(&mut self, text: &str, variables: &Variables) -> String {
         self.index += 1;
         let (keyword, rest) = text.split_once(' ').unwrap_or((text, ""));
@@ -72,7 +72,7 @@ impl Titles {
     }
 }
 
-/// What a stage builds for, if that is not what it runs on: `->arm64`.
+/// Returns a suffix such as `->arm64` if the stage cross-compiles, or an empty string.
 fn cross(platform: &Platform, variables: &Variables) -> String {
     let target = variables.get("TARGETPLATFORM").and_then(|text| Platform::parse(text).ok()).or_else(|| {
         let [os, architecture, variant] =

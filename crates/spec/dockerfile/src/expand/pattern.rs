@@ -1,18 +1,19 @@
-//! A pattern is what `${V#p}` and its kin look for: `*` is any text, `?` any character, and a backslash protects both.
+//! Pattern matching for `${V#p}` and similar modifiers. `*` matches any string, `?` matches one character,
+//! and a backslash escapes either.
 
 use crate::error::{SubstitutionError, shown};
 
-/// Steps that matching may take. A value and a pattern of usual length take some hundreds.
+/// Maximum number of matching steps. Typical inputs need a few hundred.
 const MAX_STEPS: usize = 10_000_000;
 
-/// From where a value is trimmed.
+/// The end of a value to trim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
     Front,
     Back,
 }
 
-/// Which of several matches counts.
+/// Preference between the shortest and the longest match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Greediness {
     Shortest,
@@ -26,7 +27,7 @@ enum Part {
     Any,
 }
 
-/// Takes away what matches at one end.
+/// Removes a matching prefix or suffix.
 pub(super) fn trim(
     value: &str,
     pattern: &str,
@@ -47,7 +48,7 @@ pub(super) fn trim(
     Ok(if end == End::Back { rest.iter().rev().collect() } else { rest.iter().collect() })
 }
 
-/// Replaces the first match, or all.
+/// Replaces the first match or, if `all` is set, every match.
 pub(super) fn replace(
     value: &str,
     pattern: &str,
@@ -58,7 +59,7 @@ pub(super) fn replace(
     let parts = parse(pattern)?;
     let chars: Vec<char> = value.chars().collect();
     let (mut text, mut at, mut steps) = (String::new(), 0, 0);
-    // Behind a match, an empty one does not count.
+    // Ignore an empty match that directly follows another match.
     let mut after_match = false;
     while at <= chars.len() {
         let length = matched(&parts, &chars[at..], Greediness::Longest, &mut steps)?;
@@ -93,7 +94,7 @@ fn parse(pattern: &str) -> Result<Vec<Part>, SubstitutionError> {
             '*' => Part::Any,
             '?' => Part::One,
             '\\' => match chars.next() {
-                // The last two are protected from the substitution itself.
+                // `}` and `/` can be escaped because they delimit the substitution.
                 Some(c @ ('*' | '?' | '\\' | '}' | '/')) => Part::Char(c),
                 other => {
                     let escaped = other.unwrap_or(' ');
@@ -106,7 +107,7 @@ fn parse(pattern: &str) -> Result<Vec<Part>, SubstitutionError> {
     Ok(parts)
 }
 
-/// How many characters match from the beginning. It follows all ways through the pattern at once.
+/// Returns the length of the matching prefix in characters, using NFA simulation.
 fn matched(
     parts: &[Part],
     chars: &[char],
@@ -129,7 +130,7 @@ fn matched(
         for place in places.drain(..) {
             match parts.get(place) {
                 Some(Part::Char(wanted)) if wanted == c => add(&mut next, parts, place + 1),
-                // BuildKit's wildcards do not match line ends.
+                // BuildKit's wildcards do not match newlines.
                 Some(Part::One) if *c != '\n' => add(&mut next, parts, place + 1),
                 Some(Part::Any) if *c != '\n' => add(&mut next, parts, place),
                 _ => {}
@@ -140,7 +141,8 @@ fn matched(
     Ok(best)
 }
 
-/// Adds a place in the pattern. What is at `*` is also behind it. Places come in order, so the last one tells which are there.
+/// Adds an NFA state and, for `*`, its successor. States are added in ascending order, so checking the last
+/// one avoids duplicates.
 fn add(places: &mut Vec<usize>, parts: &[Part], place: usize) {
     let behind = (parts.get(place) == Some(&Part::Any)).then_some(place + 1);
     for place in [Some(place), behind].into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! Words with what they expand to.
+//! Table-driven tests of word expansion.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Global arguments are known before the first `FROM`: platforms, and `ARG` above it.
+//! Global build arguments: the predefined platform arguments and `ARG`s before the first `FROM`.
 
 use crate::budget::Budget;
 use crate::error::{Error, InvalidPlan, shown};
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 const PROXIES: &[&str] = &["HTTP_PROXY", "HTTPS_PROXY", "FTP_PROXY", "NO_PROXY", "ALL_PROXY"];
 
-/// Works the global arguments out. Without build arguments they are the defaults, which a rule looks at.
+/// Evaluates the global arguments. The linter passes empty `build_args` to obtain their defaults.
 pub(super) fn arguments(
     file: &Dockerfile,
     options: &Options,
@@ -36,7 +36,7 @@ pub(super) fn arguments(
     Ok(known)
 }
 
-/// `BUILDPLATFORM`, `TARGETARCH` and their like. A build argument can replace each of them.
+/// Returns predefined arguments such as `BUILDPLATFORM` and `TARGETARCH`. Build arguments can override them.
 fn platforms(file: &Dockerfile, options: &Options) -> Variables {
     let last = file.stages.last().and_then(|stage| stage.name());
     let stage = options.target.clone().filter(|target| !target.is_empty()).or(last);
@@ -57,7 +57,7 @@ fn platforms(file: &Dockerfile, options: &Options) -> Variables {
     known
 }
 
-/// Proxies of the build arguments, each in both cases.
+/// Returns the proxy build arguments as environment entries, in both uppercase and lowercase.
 pub(super) fn proxies(build_args: &BTreeMap<String, String>) -> Vec<String> {
     let mut found = Vec::new();
     for name in PROXIES {
@@ -69,7 +69,7 @@ pub(super) fn proxies(build_args: &BTreeMap<String, String>) -> Vec<String> {
     found
 }
 
-/// `SOURCE_DATE_EPOCH`, in seconds since 1970.
+/// Parses `SOURCE_DATE_EPOCH` as a Unix timestamp in seconds.
 pub(super) fn epoch(options: &Options, globals: &Variables) -> Result<Option<Timestamp>, Error> {
     let name = "SOURCE_DATE_EPOCH";
     let given = options.build_args.get(name).map(String::as_str).or(globals.get(name));

@@ -1,26 +1,26 @@
-//! Checks say which rules count, and whether a warning is an error: `skip=A,B;error=true;experimental=C`.
+//! Lint configuration in the form `skip=A,B;error=true;experimental=C`.
 
 use super::Rule;
 use crate::error::{InvalidFile, shown};
 use crate::parse::check_in;
 
-/// Which rules count.
+/// Lint configuration of a Dockerfile or instruction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Checks {
-    /// Rules that are off.
+    /// Rules to disable.
     pub skip: Rules,
-    /// Experimental rules that are on.
+    /// Experimental rules to enable.
     pub experimental: Rules,
-    /// Each warning is an error.
+    /// Whether warnings fail the build.
     pub error: bool,
 }
 
-/// Some rules, or all.
+/// A selection of lint rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rules {
     /// Every rule.
     All,
-    /// These, by name. Names that nobody knows do no harm.
+    /// The named rules. Unknown names are ignored.
     Only(Vec<String>),
 }
 
@@ -47,7 +47,12 @@ impl Rules {
 }
 
 impl Checks {
-    /// Reads the value of `# check=`, or of the build argument `BUILDKIT_DOCKERFILE_CHECK`, which beats it.
+    /// Parses the value of `# check=` or of the `BUILDKIT_DOCKERFILE_CHECK` build argument, which overrides
+    /// it.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidFile::Check`] if an option is unknown or lacks `=`, or if `error` is not a boolean.
     pub fn parse(text: &str) -> Result<Checks, InvalidFile> {
         let mut checks = Checks::default();
         for option in text.split(';').filter(|option| !option.trim().is_empty()) {
@@ -64,7 +69,7 @@ impl Checks {
         Ok(checks)
     }
 
-    /// Whether a rule counts for an instruction that has these comments above it.
+    /// Returns whether a rule is enabled for an instruction, given the comments above it.
     pub(super) fn allow(&self, rule: Rule, comments: &[String]) -> bool {
         let own = comments.iter().find_map(|comment| check_in(comment));
         let own = own.and_then(|text| Checks::parse(text).ok()).unwrap_or_default();

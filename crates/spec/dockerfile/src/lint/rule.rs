@@ -1,8 +1,8 @@
-//! A rule says what a Dockerfile should look like.
+//! Names, descriptions and documentation links of the lint rules.
 
 /// The rules of `docker build --check`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[allow(missing_docs)] // The descriptions say it.
+#[allow(missing_docs)] // See `Rule::description`.
 pub enum Rule {
     StageNameCasing,
     FromAsCasing,
@@ -29,17 +29,17 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// The name that users know.
+    /// Returns the rule name used in warnings and in `# check=`.
     pub fn name(self) -> &'static str {
         self.texts().0
     }
 
-    /// What the rule wants.
+    /// Returns the rule's description.
     pub fn description(self) -> &'static str {
         self.texts().1
     }
 
-    /// Where it is explained; empty if it is not.
+    /// Returns the documentation URL, or an empty string if there is none.
     pub fn url(self) -> String {
         if self == Rule::InvalidBaseImagePlatform {
             return String::new();
@@ -56,7 +56,7 @@ impl Rule {
         format!("https://docs.docker.com/go/dockerfile/rule/{page}/")
     }
 
-    /// Only `# check=experimental=…` turns it on.
+    /// Returns whether the rule must be enabled with `# check=experimental=…`.
     pub fn is_experimental(self) -> bool {
         self == Rule::InvalidDefinitionDescription
     }
@@ -80,7 +80,8 @@ impl Rule {
             }
             Rule::JsonArgsRecommended => (
                 "JSONArgsRecommended",
-                "JSON arguments recommended for ENTRYPOINT/CMD to prevent unintended behavior related to OS signals",
+                "JSON arguments recommended for ENTRYPOINT/CMD to prevent unintended behavior related to \
+                 OS signals",
             ),
             Rule::MaintainerDeprecated => (
                 "MaintainerDeprecated",
@@ -112,7 +113,8 @@ impl Rule {
             }
             Rule::RedundantTargetPlatform => (
                 "RedundantTargetPlatform",
-                "Setting platform to predefined $TARGETPLATFORM in FROM is redundant as this is the default behavior",
+                "Setting platform to predefined $TARGETPLATFORM in FROM is redundant as this is the \
+                 default behavior",
             ),
             Rule::SecretsUsedInArgOrEnv => {
                 ("SecretsUsedInArgOrEnv", "Sensitive data should not be used in the ARG or ENV commands")

@@ -1,10 +1,10 @@
-//! The structure of a Dockerfile is what can be judged without the values of its variables.
+//! Lint rules that do not depend on variable values.
 
 use super::{Linter, Rule};
 use crate::instruction::{Command, Dockerfile, SourceText, Stage};
 use std::collections::HashSet;
 
-/// Looks at keywords, names and comments.
+/// Lints keywords, stage names and comments.
 pub(crate) fn check(file: &Dockerfile, linter: &mut Linter) {
     for lines in &file.blank_continuations {
         linter.warn_at(Rule::NoEmptyContinuation, *lines, &[], || "Empty continuation line".to_owned());
@@ -61,7 +61,7 @@ fn description(written: &SourceText, command: &Command, linter: &mut Linter) {
     }
 }
 
-/// The last comment above a definition should begin with the name that it defines.
+/// Checks that the comment directly above a definition starts with the defined name.
 fn describes(written: &SourceText, keyword: &str, names: &[&str], linter: &mut Linter) {
     let Some(comment) = written.comments.last() else { return };
     let first = comment.split(' ').next().unwrap_or_default();
@@ -86,7 +86,7 @@ fn case(word: &str) -> Option<Case> {
     }
 }
 
-/// All keywords should look like most of them.
+/// Checks that all keywords use the predominant case.
 fn casing(file: &Dockerfile, linter: &mut Linter) {
     let keywords = || {
         file.stages.iter().flat_map(|stage| {

@@ -1,4 +1,4 @@
-//! A command is what an instruction says; each keyword has its own form of arguments.
+//! Parses the arguments of each instruction type.
 
 use super::{files, flags, flags::Flags, json, run, words};
 use crate::error::{InvalidFlag, InvalidInstruction, shown};
@@ -29,15 +29,15 @@ const KEYWORDS: &[&str] = &[
     "WORKDIR",
 ];
 
-/// What a statement turned out to be.
+/// A parsed statement.
 pub(super) enum Parsed {
-    /// The beginning of a stage.
+    /// A `FROM` instruction, which starts a stage.
     From(From),
-    /// Anything else.
+    /// Any other instruction.
     Command(Command),
 }
 
-/// Reads a statement.
+/// Parses a statement's flags and arguments.
 pub(super) fn read(
     written: &SourceText,
     heredocs: Vec<Heredoc>,
@@ -52,7 +52,7 @@ pub(super) fn read(
         "RUN" => Command::Run(run::run(flags, text, heredocs)?),
         "ONBUILD" => Command::OnBuild(on_build(written, text, heredocs, escape)?),
         "HEALTHCHECK" => Command::HealthCheck(health_check(flags, text)?),
-        // These two have always passed over flags.
+        // Docker has always ignored flags on these two instructions.
         "ARG" => Command::Arg(words::arguments(text, escape)?),
         "STOPSIGNAL" => Command::StopSignal(one("STOPSIGNAL", text)?),
         keyword => {
@@ -64,7 +64,7 @@ pub(super) fn read(
     Ok(Parsed::Command(command))
 }
 
-/// Instructions without flags.
+/// Parses an instruction that takes no flags.
 fn simple(
     keyword: &str,
     written: &SourceText,
@@ -112,7 +112,7 @@ fn some(keyword: &'static str, words: Vec<String>) -> Result<Vec<String>, Invali
     if words.is_empty() { Err(InvalidInstruction::NoArgument(keyword)) } else { Ok(words) }
 }
 
-/// Reads a command: JSON, or a line for the shell.
+/// Parses a command in exec or shell form.
 pub(super) fn command_line(text: &str) -> Result<CommandLine, InvalidInstruction> {
     Ok(json::list(text)?.map_or_else(|| CommandLine::Shell(text.to_owned()), CommandLine::Exec))
 }
@@ -141,7 +141,7 @@ fn is_stage_name(name: &str) -> bool {
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'))
 }
 
-/// Keeps the trigger as a text: the image holds it in that form.
+/// Validates an `ONBUILD` trigger and returns its source text, which is stored in the image config.
 fn on_build(
     written: &SourceText,
     text: &str,
@@ -158,7 +158,7 @@ fn on_build(
     for heredoc in &heredocs {
         trigger.extend(["\n", &heredoc.content, &heredoc.name]);
     }
-    // A mistake is told to whoever writes it, and not only to those who build on the image.
+    // Report syntax errors now rather than in downstream builds.
     let inner = SourceText { keyword: keyword.to_owned(), text: text.to_owned(), ..written.clone() };
     read(&inner, heredocs, escape)?;
     Ok(trigger)
@@ -192,7 +192,7 @@ fn health_check(mut flags: Flags, text: &str) -> Result<HealthCheck, InvalidInst
     Ok(health)
 }
 
-/// A duration; zero means the default, as no flag does.
+/// Parses a duration flag. Zero is treated as unset.
 fn time(flags: &mut Flags, name: &'static str) -> Result<Option<Duration>, InvalidFlag> {
     let Some(value) = flags.text(name)?.filter(|value| !value.is_empty()) else { return Ok(None) };
     match duration::parse(&value) {

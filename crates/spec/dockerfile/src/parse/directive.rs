@@ -1,19 +1,20 @@
-//! A directive is a comment at the head of a Dockerfile that tells the builder how to read it.
+//! Parser directives (`# syntax=`, `# escape=`, `# check=`) at the top of a Dockerfile.
 
 use crate::error::{Error, InvalidFile, shown};
 use crate::source::Lines;
 use gantry_model::reference::Reference;
 
-/// What the directives of a file say.
+/// Values of a file's parser directives.
 #[derive(Debug, PartialEq)]
 pub(super) struct Directives {
     pub escape: char,
     pub check: Option<String>,
-    /// Lines before the first that is none of them.
+    /// Number of leading lines consumed.
     pub lines: u32,
 }
 
-/// Whether a front end, named as an image, is the one built in: `docker/dockerfile` in any version, from any registry.
+/// Returns whether a frontend image is handled natively: any version of `docker/dockerfile` from any
+/// registry.
 pub fn is_built_in(front_end: &str) -> bool {
     let image = front_end.split_whitespace().next().unwrap_or_default();
     let Ok(reference) = Reference::parse(image) else { return false };
@@ -21,7 +22,7 @@ pub fn is_built_in(front_end: &str) -> bool {
     matches!(parts.next(), Some("dockerfile" | "dockerfile-upstream")) && parts.next() == Some("docker")
 }
 
-/// Reads the directives. A script's `#!` line before them does not count.
+/// Parses the directives, skipping an initial shebang line.
 pub(super) fn read(text: &str) -> Result<Directives, Error> {
     let mut found = Directives { escape: '\\', check: None, lines: 0 };
     let mut seen = Vec::new();
@@ -56,7 +57,7 @@ pub(crate) fn check_in(comment: &str) -> Option<&str> {
 
 fn directive(line: &str) -> Option<(&'static str, &str)> {
     let line = line.trim_start();
-    // Files for other front ends may begin with `// syntax=`.
+    // Files for other frontends may begin with `// syntax=`.
     match (line.strip_prefix('#'), line.strip_prefix("//")) {
         (Some(rest), _) => assignment(rest),
         (_, Some(rest)) => assignment(rest).filter(|(key, value)| *key == "syntax" && !is_built_in(value)),

@@ -1,4 +1,4 @@
-//! `COPY` and `ADD` name sources and a target; a source may be a heredoc.
+//! Parses the sources, heredocs and destination of `COPY` and `ADD`.
 
 use super::{flags::Flags, heredoc, json, words};
 use crate::error::InvalidInstruction;
@@ -44,7 +44,7 @@ fn files(
             None => files.sources.push(word),
         }
     }
-    // One is left over if its mark was the last word.
+    // A leftover heredoc means that its marker was used as the destination.
     match heredocs.next() {
         Some(_) => Err(InvalidInstruction::HeredocDestination(keyword)),
         None => Ok(files),

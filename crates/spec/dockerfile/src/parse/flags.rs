@@ -1,16 +1,16 @@
-//! A flag is a word `--name[=value]` between an instruction's keyword and its arguments.
+//! Parses the `--name[=value]` flags between an instruction's keyword and its arguments.
 
 use crate::error::{InvalidFlag, shown};
 use crate::suggest;
 
-/// Flags that were given, until somebody asks for them.
+/// Flags of an instruction that have not been consumed yet.
 #[derive(Debug)]
 pub(super) struct Flags {
     given: Vec<(String, Option<String>)>,
     known: Vec<&'static str>,
 }
 
-/// Takes the flags from the beginning of a text. Quotes and escapes in them are resolved.
+/// Splits the leading flags off `text`, resolving their quotes and escapes.
 pub(super) fn split(text: &str, escape: char) -> (Flags, &str) {
     let mut flags = Flags { given: Vec::new(), known: Vec::new() };
     let mut rest = text.trim_start();
@@ -41,7 +41,7 @@ fn word(text: &str, escape: char) -> (String, &str) {
 }
 
 impl Flags {
-    /// All values of a flag that may be repeated.
+    /// Consumes all values of a repeatable flag.
     pub fn texts(&mut self, name: &'static str) -> Result<Vec<String>, InvalidFlag> {
         self.take(name)
             .into_iter()
@@ -49,13 +49,13 @@ impl Flags {
             .collect()
     }
 
-    /// The value of a flag.
+    /// Consumes a flag that takes a single value.
     pub fn text(&mut self, name: &'static str) -> Result<Option<String>, InvalidFlag> {
         let mut values = self.texts(name)?;
         if values.len() > 1 { Err(InvalidFlag::Repeated(name.to_owned())) } else { Ok(values.pop()) }
     }
 
-    /// Whether a flag is on, off or not there.
+    /// Consumes a boolean flag, returning `None` if it is absent.
     pub fn switch(&mut self, name: &'static str) -> Result<Option<bool>, InvalidFlag> {
         let mut values = self.take(name);
         if values.len() > 1 {
@@ -73,7 +73,7 @@ impl Flags {
         }
     }
 
-    /// Refuses flags that nobody asked for.
+    /// Rejects any unconsumed flag as unknown.
     pub fn finish(self) -> Result<(), InvalidFlag> {
         let Some((name, _)) = self.given.first() else { return Ok(()) };
         let hint = suggest::nearest(name, self.known);

@@ -1,9 +1,10 @@
-//! A mark is the word `<<NAME` that announces a heredoc.
+//! Detects heredoc markers (`<<NAME`).
 
 use super::{flags, json, statement::is_blank};
 use crate::instruction::Heredoc;
 
-/// Finds the marks of a statement, in order. Only `RUN`, `COPY` and `ADD` in their shell form have them, also behind `ONBUILD`.
+/// Returns a statement's heredoc markers in order. Only shell-form `RUN`, `COPY` and `ADD` support them,
+/// including inside `ONBUILD`.
 pub(super) fn marks(statement: &str) -> Vec<Heredoc> {
     if !statement.contains("<<") {
         return Vec::new();
@@ -19,7 +20,7 @@ pub(super) fn marks(statement: &str) -> Vec<Heredoc> {
     words(rest).unwrap_or_default().into_iter().filter_map(mark).collect()
 }
 
-/// Reads a mark: an optional descriptor, `<<` or `<<-`, and the word that ends the text.
+/// Parses a marker: an optional file descriptor, `<<` or `<<-`, and the delimiter.
 pub(super) fn mark(word: &str) -> Option<Heredoc> {
     let rest = word.trim_start_matches(|c: char| c.is_ascii_digit()).strip_prefix("<<")?;
     let (rest, strips_tabs) = rest.strip_prefix('-').map_or((rest, false), |rest| (rest, true));
@@ -35,7 +36,7 @@ fn split_keyword(text: &str) -> (&str, &str) {
     (keyword, rest.trim_start())
 }
 
-/// Splits a shell's line into words, quotes kept. A quote that stays open makes the line one that has no marks.
+/// Splits a shell command into words, preserving quotes. Returns `None` if a quote is unclosed.
 fn words(text: &str) -> Option<Vec<&str>> {
     let mut words = Vec::new();
     let mut begin = None;
@@ -60,7 +61,7 @@ fn words(text: &str) -> Option<Vec<&str>> {
                     _ => {}
                 }
             },
-            // Blanks may stand between `<<` and the word.
+            // Whitespace is allowed between `<<` and the delimiter.
             '<' if chars.next_if(|(_, c)| *c == '<').is_some() => {
                 while chars.next_if(|(_, c)| is_blank(*c)).is_some() {}
             }

@@ -1,9 +1,10 @@
-//! A JSON list is the exec form of an instruction's arguments.
+//! Parses exec-form (JSON array) arguments.
 
 use crate::error::InvalidInstruction;
 use serde_json::value::RawValue;
 
-/// Reads a list of texts. What is no JSON list at all is `None`: it belongs to a shell.
+/// Parses a JSON array of strings. Returns `None` if `text` is not a JSON array and is therefore in shell
+/// form.
 pub(super) fn list(text: &str) -> Result<Option<Vec<String>>, InvalidInstruction> {
     if !text.starts_with('[') {
         return Ok(None);
@@ -15,7 +16,7 @@ pub(super) fn list(text: &str) -> Result<Option<Vec<String>>, InvalidInstruction
     }
 }
 
-/// Whether a text is a JSON list, whatever is in it.
+/// Returns whether `text` is a JSON array with elements of any type.
 pub(super) fn is_list(text: &str) -> bool {
     text.starts_with('[') && serde_json::from_str::<Vec<&RawValue>>(text).is_ok()
 }

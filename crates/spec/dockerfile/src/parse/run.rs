@@ -1,4 +1,4 @@
-//! `RUN` has flags that say what the command sees while it runs.
+//! Parses `RUN` and its flags.
 
 use super::{command::command_line, flags::Flags};
 use crate::boolean;
@@ -32,7 +32,7 @@ pub(super) fn run(mut flags: Flags, text: &str, heredocs: Vec<Heredoc>) -> Resul
     })
 }
 
-/// Splits a mount into its fields. Most of them wait for their variables, but `from` can have none.
+/// Splits a mount into fields for later expansion, rejecting variables in `from`.
 fn mount(text: &str) -> Result<Vec<String>, InvalidMount> {
     let fields = fields(text)?;
     let has_variable = |field: &String| {
@@ -93,7 +93,7 @@ fn device(text: &str) -> Result<Device, InvalidMount> {
                 return Err(InvalidMount::DeviceName(device.name));
             }
             ("name", Some(name)) => name.clone_into(&mut device.name),
-            // A CDI name holds an equals sign itself.
+            // CDI names themselves contain `=`.
             _ if device.name.is_empty() => device.name = field,
             (_, None) => return Err(InvalidMount::NotPair(shown(&field))),
             (key, Some(_)) => {

@@ -1,23 +1,24 @@
-//! A statement is an instruction's text on one line: continued lines are joined, comments and blank lines between them are gone.
+//! Splits a Dockerfile into statements, joining continuation lines and dropping comments and blank lines
+//! within them.
 
 use super::heredoc;
 use crate::error::{Error, InvalidFile};
 use crate::instruction::{Heredoc, SourceText};
 use crate::source::Lines;
 
-/// The nearest comments are kept. What is further up describes no instruction.
+/// Maximum number of comment lines kept per instruction. The earliest are discarded.
 const MAX_COMMENTS: usize = 200;
 
-/// An instruction before its arguments are read.
+/// An instruction whose arguments are not yet parsed.
 #[derive(Debug)]
 pub(super) struct Statement {
     pub written: SourceText,
     pub heredocs: Vec<Heredoc>,
-    /// The end of its text, if a blank line stands within.
+    /// Last line of the statement, if it contains an empty continuation line.
     pub blank_line: Option<u32>,
 }
 
-/// Takes statements from a text.
+/// Reader that yields the statements of a Dockerfile.
 pub(super) struct Statements<'a> {
     rest: &'a str,
     line: u32,
@@ -30,19 +31,19 @@ impl<'a> Statements<'a> {
         Statements { rest: text, line: 0, escape, comments: Vec::new() }
     }
 
-    /// Leaves lines out.
+    /// Skips the given number of lines.
     pub fn skip(&mut self, lines: u32) {
         for _ in 0..lines {
             self.line();
         }
     }
 
-    /// The number of the last line that was read.
+    /// Returns the number of the last line read.
     pub fn last_line(&self) -> u32 {
         self.line
     }
 
-    /// The next statement.
+    /// Returns the next statement, or `None` at the end of the file.
     pub fn next(&mut self) -> Result<Option<Statement>, Error> {
         while let Some(line) = self.line() {
             let line = line.trim();
@@ -65,7 +66,7 @@ impl<'a> Statements<'a> {
         Ok(None)
     }
 
-    /// A line with its end.
+    /// Reads the next line, including its terminator.
     fn line(&mut self) -> Option<&'a str> {
         if self.rest.is_empty() {
             return None;
@@ -92,7 +93,7 @@ impl<'a> Statements<'a> {
         Ok(Some(Statement { written, heredocs, blank_line }))
     }
 
-    /// Joins a line with those that continue it.
+    /// Joins a line with its continuation lines.
     fn joined(&mut self, first: &str) -> (String, Option<u32>) {
         let mut text = String::new();
         let mut has_blank_line = false;
@@ -128,7 +129,8 @@ impl<'a> Statements<'a> {
     }
 }
 
-/// Appends a line without the escape character at its end; tells whether there was one. Two of them are a character.
+/// Appends a line without its continuation character and returns whether it had one. A doubled escape
+/// character does not continue the line.
 fn push(text: &mut String, line: &str, escape: char) -> bool {
     match line.trim_end_matches([' ', '\t']).strip_suffix(escape) {
         Some(before) if !before.ends_with(escape) => {
@@ -142,7 +144,7 @@ fn push(text: &mut String, line: &str, escape: char) -> bool {
     }
 }
 
-/// What parts the words of an instruction.
+/// Returns whether `c` separates words in an instruction.
 pub(super) fn is_blank(c: char) -> bool {
     matches!(c, '\t' | '\x0b' | '\x0c' | '\r' | ' ')
 }

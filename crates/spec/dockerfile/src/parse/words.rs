@@ -1,10 +1,10 @@
-//! A word is a part of an instruction's arguments; blanks part words, unless they are quoted or escaped.
+//! Splits instruction arguments at whitespace that is not quoted or escaped.
 
 use super::statement::is_blank;
 use crate::error::{InvalidInstruction, shown};
 use crate::instruction::Pairs;
 
-/// Splits a text into words. Their quotes stay, because variables are replaced later.
+/// Splits `text` into words, preserving quotes for later expansion.
 pub(super) fn split(text: &str, escape: char) -> Vec<&str> {
     let mut words = Vec::new();
     let mut begin = None;
@@ -28,7 +28,7 @@ pub(super) fn split(text: &str, escape: char) -> Vec<&str> {
     words
 }
 
-/// Splits a text at its blanks, whatever quotes are in it.
+/// Splits `text` at whitespace, ignoring quotes.
 pub(super) fn plain(text: &str) -> Vec<String> {
     text.split(is_blank).filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }

@@ -1,4 +1,4 @@
-//! Foreign Dockerfiles neither stop the parser nor keep it busy.
+//! Checks that malicious Dockerfiles cause neither panics nor excessive CPU use.
 
 use gantry_dockerfile::{Base, Options, Plan, Source, parse};
 use gantry_model::platform::Platform;
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
 
-/// Does all that can be done with a text.
+/// Parses, plans and evaluates `text`, ignoring errors.
 fn carry_out(text: &[u8]) {
     let Ok(file) = parse(text) else { return };
     let platform = Platform::new("linux", "amd64", None);
@@ -30,7 +30,7 @@ fn carry_out(text: &[u8]) {
     assert!(!matches!(plan.from(plan.target()), Source::Context));
 }
 
-/// The processor time of this thread. Unlike the time of day, it does not depend on what else the machine does.
+/// Returns this thread's CPU time, which unlike wall-clock time is independent of system load.
 fn spent() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
 }

@@ -1,4 +1,4 @@
-//! What images are made of Dockerfiles: their history and their configuration, as Docker 28 makes them.
+//! Checks that image history and config match those produced by Docker 28.
 
 use crate::build::{Build, PATH};
 use gantry_model::container::{HealthTest, ProcessConfig};

@@ -1,4 +1,4 @@
-//! What there is to do for a Dockerfile: stages in order, copies and commands with all that they need.
+//! Tests of stage ordering and of evaluated copy and run steps.
 
 use crate::build::{Build, PATH};
 use gantry_dockerfile::{

@@ -1,4 +1,4 @@
-//! What `docker build --check` says about a Dockerfile.
+//! Tests of the `docker build --check` lint rules.
 
 use crate::build::Build;
 use gantry_dockerfile::ignore::Patterns;

@@ -1,4 +1,4 @@
-//! A build without files: it evaluates a Dockerfile over base images that exist only here.
+//! Test harness that evaluates a Dockerfile against fake base images.
 
 use gantry_dockerfile::{Base, Error, EvaluatedStage, Options, Plan, Source, StageId, parse};
 use gantry_model::container::ProcessConfig;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 pub const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// A Dockerfile with what a client asks of it.
+/// A Dockerfile with its build options.
 pub struct Build {
     pub file: String,
     pub options: Options,
@@ -72,7 +72,7 @@ impl Build {
         self.result().map_or_else(|error| error.to_string(), |_| "no error".to_owned())
     }
 
-    /// The history of the target stage; entries without a layer have a dash in front.
+    /// Returns the target stage's history, prefixing empty-layer entries with a dash.
     pub fn history(&self) -> Vec<String> {
         let result = self.result().unwrap_or_else(|error| panic!("{error} in\n{}", self.file));
         let entries = result.steps.iter().filter_map(|step| step.history.as_ref());
