@@ -1,4 +1,4 @@
-//! Applications and their deployments (docs/applications.md), and what Gantry adds to services.
+//! Applications, deployments (docs/applications.md) and Gantry's service extensions.
 
 use crate::content::{Empty, Json};
 use gantry_api::container::CreateBody;
@@ -16,20 +16,20 @@ endpoints! {
         name: String,
     } -> 200 Json<ApplicationStatus>;
 
-    /// Returns the salt for the names of an application's secrets. It is empty before the first deployment.
+    /// Returns the salt used to name an application's secrets. It is empty before the first deployment.
     GetSecretKey: GET "/gantry/applications/{name}/secret-key" {
         /// The name of the application.
         name: String,
     } -> 200 Json<SecretKey>;
 
-    /// Returns what a deployment would change, or why it would be refused. It also asks the nodes whether they could
-    /// run the new tasks.
+    /// Performs a dry run of a deployment. Returns the changes or the reason for rejection, and checks that
+    /// the nodes could run the new tasks.
     CheckDeployment: POST "/gantry/applications/{name}/check" {
         /// The name of the application.
         name: String,
     } body(DeployRequest) -> 200 Json<DeployResponse>;
 
-    /// Starts a deployment, and returns at once. The application's status shows its progress.
+    /// Starts a deployment asynchronously. Progress is reported in the application's status.
     SubmitDeployment: POST "/gantry/applications/{name}/deploy" {
         /// The name of the application.
         name: String,
@@ -41,26 +41,26 @@ endpoints! {
         name: String,
     } -> 204 Empty;
 
-    /// Creates a container like those of a service, but without a task, as for `compose run`. If the service has its
-    /// data on another node, the container is created there.
+    /// Creates a standalone container from a service spec, as for `compose run`. If the service's data is on
+    /// another node, the container is created on that node.
     CreateOneOffContainer: POST "/gantry/services/containers" {
         /// The name of the container.
         name: Option<String>,
     } body(OneOffContainer) -> 201 Json<OneOffCreated>;
 
-    /// Waits until published ports and DNS names lead to the tasks that are running now.
+    /// Waits until published ports and DNS names route to the currently running tasks.
     WaitUntilSettled: POST "/gantry/settled" {} -> 204 Empty;
 
     /// Lists the routes of the HTTP ingress.
     ListRoutes: GET "/gantry/hosts" {} -> 200 Json<Vec<IngressRoute>>;
 
-    /// Moves a running task to another node with its memory, and waits until it runs there.
+    /// Live-migrates a running task to another node and waits until it resumes.
     MoveTask: POST "/gantry/tasks/{id}/move" {
-        /// The id of the task, `SERVICE.SLOT`, or a service with one task.
+        /// A task ID, `SERVICE.SLOT`, or the name of a service with a single task.
         id: String,
-        /// The name or id of the target node.
+        /// The name or ID of the target node.
         node: String,
-        /// How long the task may be frozen, such as `1m`.
+        /// Maximum time for which the task may be frozen, such as `1m`.
         timeout: String,
     } -> 200 Json<LiveMigrationResult>;
 }
@@ -69,24 +69,24 @@ endpoints! {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct OneOffContainer {
-    /// The service.
+    /// Spec of the service from which the container is derived.
     pub service: ServiceSpec,
-    /// What differs, as in the body of Docker's `POST /containers/create`.
+    /// Overrides, in the format of Docker's `POST /containers/create` body.
     #[schemars(with = "serde_json::Map<String, serde_json::Value>")]
     pub container: CreateBody,
     /// Whether the container also gets the service's network aliases.
     pub use_aliases: bool,
 }
 
-/// A one-off container that was created.
+/// The result of creating a one-off container.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct OneOffCreated {
-    /// The id of the container.
+    /// The ID of the container.
     pub id: String,
-    /// Settings that have no effect.
+    /// Warnings about ignored settings.
     pub warnings: Vec<String>,
-    /// The node that has the container, unless that is the one that got the request.
+    /// Node on which the container was created, if it differs from the node that received the request.
     #[serde(rename = "NodeID", default, skip_serializing_if = "Option::is_none")]
     pub node_id: Option<NodeId>,
 }
@@ -95,18 +95,18 @@ pub struct OneOffCreated {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct IngressRoute {
-    /// The requests that it matches, as written in the labels.
+    /// Matching rule, as written in the labels.
     pub route: String,
     /// The name of the service.
     pub service: String,
-    /// The port of the containers.
+    /// Container port to which requests are forwarded.
     pub port: u16,
-    /// How many tasks accept requests.
+    /// Number of tasks that accept requests.
     pub tasks: usize,
-    /// When the certificate expires, in seconds since the Unix epoch.
+    /// Certificate expiration time, in seconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_until: Option<i64>,
-    /// Why requests fail or there is no certificate; empty if all is well.
+    /// Description of any routing or certificate problem; empty if there is none.
     pub trouble: String,
 }
 
@@ -114,10 +114,10 @@ pub struct IngressRoute {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct LiveMigrationResult {
-    /// The id of the new task.
+    /// The ID of the new task.
     #[serde(rename = "TaskID")]
     pub task_id: TaskId,
-    /// Its name.
+    /// The name of the new task.
     pub name: String,
     /// How long the task was frozen, in milliseconds.
     pub paused_ms: u128,

@@ -35,11 +35,11 @@ endpoints! {
     RemoveUser: DELETE "/gantry/users/{name}" {
         /// The name of the user.
         name: String,
-        /// Also removes the last user, which turns RBAC off.
+        /// Allows removing the last user, which disables RBAC.
         force: bool,
     } -> 204 Empty;
 
-    /// Sets or removes the password of a user, and ends the user's sessions.
+    /// Sets or removes a user's password and revokes the user's sessions.
     SetPassword: PUT "/gantry/users/{name}/password" {
         /// The name of the user.
         name: String,
@@ -151,7 +151,7 @@ endpoints! {
 
     /// Lists the tokens and sessions that the client may see.
     ListTokens: GET "/gantry/tokens" {
-        /// Only those of this user.
+        /// Lists only this user's tokens and sessions.
         user: Option<String>,
     } -> 200 Json<Vec<RecordView<Token>>>;
 
@@ -160,20 +160,20 @@ endpoints! {
 
     /// Revokes a token or a session.
     RemoveToken: DELETE "/gantry/tokens/{name}" {
-        /// The id of the token.
+        /// The ID of the token.
         name: String,
     } -> 204 Empty;
 
     /// Logs in with a password, and returns a session.
     PasswordLogin: POST "/gantry/login" {} body(Login) -> 200 Json<IssuedToken>;
 
-    /// Begins a login at an OpenID Connect provider.
+    /// Starts a login with an OpenID Connect provider.
     BeginLogin: POST "/gantry/login/begin" {} body(ProviderLogin) -> 200 Json<PendingLogin>;
 
-    /// Finishes a login at an OpenID Connect provider, and returns a session.
+    /// Completes a login with an OpenID Connect provider and returns a session.
     FinishLogin: POST "/gantry/login/finish" {} body(LoginCallback) -> 200 Json<IssuedToken>;
 
-    /// Returns the identity and the grants of the client.
+    /// Returns the caller's identity and grants.
     GetIdentity: GET "/gantry/whoami" {} -> 200 Json<Whoami>;
 
     /// Returns whether an operation would be allowed.
@@ -184,48 +184,48 @@ endpoints! {
         kind: String,
         /// The name of the object.
         name: Option<String>,
-        /// The labels of the object, each as `KEY=VALUE`. Without any, those of the existing object count.
+        /// The object's labels, each as `KEY=VALUE`. Defaults to the labels of the existing object.
         label: Vec<String>,
-        /// Asks for this user instead of the client.
+        /// Checks this user's permissions instead of the caller's.
         user: Option<String>,
-        /// Asks for this scoped socket instead of the client.
+        /// Checks this scoped socket's permissions instead of the caller's.
         socket: Option<String>,
     } -> 200 Json<AccessReview>;
 
-    /// Returns the newest entries of the audit log. A manager includes those of all nodes.
+    /// Returns the most recent audit log entries. On a manager, the result covers all nodes.
     ReadAuditLog: GET "/gantry/audit" {
         /// The earliest time: RFC 3339, seconds since the Unix epoch, or a duration before now.
         since: Option<String>,
-        /// The latest time, in the same formats.
+        /// The latest time, in the same formats as `since`.
         until: Option<String>,
         /// The maximum number of entries: 100 by default, and at most 100,000.
         limit: Option<usize>,
         /// Filters by `user`, `verb`, `kind`, `name`, `node` and `outcome`.
         filters: Filters,
-        /// Only the entries of this node.
+        /// Returns only this node's entries.
         local: bool,
     } -> 200 Json<AuditPage>;
 }
 
-/// A request to log in at an OpenID Connect provider.
+/// A request to log in with an OpenID Connect provider.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ProviderLogin {
     /// The name of the provider.
     pub provider: String,
-    /// Where the provider redirects the browser: `http://127.0.0.1:PORT/…`.
+    /// URI to which the provider redirects the browser: `http://127.0.0.1:PORT/…`.
     #[serde(rename = "RedirectURI")]
     pub redirect: String,
 }
 
-/// A login that waits for the browser to return from the provider.
+/// A login that is waiting for the provider's redirect.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct PendingLogin {
     /// The URL to open in the browser.
     #[serde(rename = "URL")]
     pub url: String,
-    /// The `state` parameter that the redirect must have.
+    /// Expected value of the redirect's `state` parameter.
     pub state: String,
     /// A secret that the client needs to finish the login.
     pub ticket: String,
@@ -235,12 +235,12 @@ pub struct PendingLogin {
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct LoginCallback {
-    /// The ticket from the beginning of the login.
+    /// The ticket that was returned when the login started.
     pub ticket: String,
-    /// The parameter `state`.
+    /// The redirect's `state` parameter.
     pub state: String,
-    /// The parameter `code`.
+    /// The redirect's `code` parameter.
     pub code: String,
-    /// The parameter `iss`.
+    /// The redirect's `iss` parameter.
     pub issuer: String,
 }

@@ -4,7 +4,7 @@ use crate::content::{Bytes, Empty, Json, Text};
 use gantry_model::store::{Recovery, RepairRequest, StoreInfo, StoreSpec};
 
 endpoints! {
-    /// Returns where the cluster's state is stored, and how current each manager is.
+    /// Returns the cluster store's location and each manager's replication status.
     InspectStore: GET "/gantry/store" {} -> 200 Json<StoreInfo>;
 
     /// Returns the key that decrypts backups and the state in etcd.
@@ -19,19 +19,19 @@ endpoints! {
     /// Returns an encrypted backup of the cluster's state.
     BackUpStore: GET "/gantry/store/backup" {} -> 200 Bytes;
 
-    /// Restores the cluster's state. The body is a line of JSON with the fields `Key`, `From`, `Store`, `ListenAddr`,
-    /// `AdvertiseAddr`, `DataPathAddr` and `DryRun`, followed by the backup.
+    /// Restores the cluster's state. The body is a line of JSON with the fields `Key`, `From`, `Store`,
+    /// `ListenAddr`, `AdvertiseAddr`, `DataPathAddr` and `DryRun`, followed by the backup.
     RestoreStore: POST "/gantry/store/restore" {} upload(Bytes) -> 200 Json<Recovery>;
 
     /// Recovers a cluster that has lost its quorum or its store, from the state of this manager.
     RepairStore: POST "/gantry/store/repair" {} body(RepairRequest) -> 200 Json<Recovery>;
 
-    /// Raises the cluster's feature version. Afterwards, nodes cannot return to the previous release.
+    /// Raises the cluster's feature version. Nodes can then no longer be downgraded to the previous release.
     FinalizeUpgrade: POST "/gantry/upgrade/finalize" {} -> 204 Empty;
 
-    /// Turns this connection into one to the API of another node. The request needs `Upgrade: tcp`.
+    /// Upgrades the connection to a tunnel to another node's API. Requires the `Upgrade: tcp` header.
     ConnectToNode: POST "/gantry/nodes/{id}/connect" {
-        /// The name or id of the node.
+        /// The name or ID of the node.
         id: String,
     } -> 101 Empty;
 }

@@ -8,15 +8,15 @@ pub type Describe = fn(&mut SchemaGenerator) -> Option<(&'static str, Schema)>;
 
 /// The format of a body.
 pub trait Content {
-    /// See [`Describe`].
+    /// Returns the body's media type and schema, or `None` if there is no body.
     fn describe(generator: &mut SchemaGenerator) -> Option<(&'static str, Schema)>;
 }
 
 /// A body that is read and written as a whole, not as a stream.
 pub trait Buffered: Content {
-    /// What it contains.
+    /// The decoded body type.
     type Value;
-    /// Whether there is no body at all.
+    /// Whether the body is absent.
     const IS_EMPTY: bool = false;
 }
 
@@ -53,7 +53,7 @@ pub struct JsonLines<T>(PhantomData<T>);
 impl<T: JsonSchema> Content for JsonLines<T> {
     fn describe(generator: &mut SchemaGenerator) -> Option<(&'static str, Schema)> {
         let mut schema = generator.subschema_for::<T>();
-        schema.insert("description".to_owned(), "A stream with one of these on each line.".into());
+        schema.insert("description".to_owned(), "A stream with one such value per line.".into());
         Some(("application/json", schema))
     }
 }

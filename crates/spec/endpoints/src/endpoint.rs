@@ -4,7 +4,8 @@ use crate::content::{Buffered, Content, Describe};
 use gantry_api::query::{Query, QueryError};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// What is percent-encoded in a path segment: everything except the unreserved characters of RFC 3986, section 2.3.
+/// Characters to percent-encode in a path segment: all except the unreserved characters (RFC 3986, section
+/// 2.3).
 pub const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// A request to one endpoint.
@@ -16,34 +17,34 @@ pub trait Endpoint: Sized {
     /// The description of the endpoint.
     const OPERATION: &'static Operation;
 
-    /// Assembles a received request from the decoded parameters of its path and its query.
+    /// Builds the endpoint value from a request's decoded path parameters, query parameters and body.
     ///
     /// # Errors
     ///
-    /// Names the first parameter that is missing or invalid.
+    /// Fails on the first parameter that is missing or invalid.
     fn from_request(path: &Query, query: &Query, body: Self::Body) -> Result<Self, QueryError>;
 
-    /// Returns what a client has to send.
+    /// Converts the endpoint value into the HTTP request that a client sends.
     fn into_request(self) -> Request<Self::Body>;
 }
 
-/// The value in a successful response of an endpoint that does not stream.
+/// The decoded success response of a non-streaming endpoint.
 pub type Output<E> = <<E as Endpoint>::Response as Buffered>::Value;
 
-/// The description of an endpoint. OpenAPI calls a method on a path an operation.
+/// Static metadata for an endpoint, corresponding to an OpenAPI operation.
 #[derive(Debug)]
 pub struct Operation {
-    /// The name of the struct.
+    /// Operation ID, which is the name of the endpoint struct.
     pub id: &'static str,
-    /// The Rust module that declares it.
+    /// The Rust module that declares the endpoint.
     pub module: &'static str,
-    /// Its doc comment.
+    /// The endpoint's doc comment.
     pub docs: &'static str,
     /// The HTTP method.
     pub method: &'static str,
     /// The path, with parameters in braces.
     pub path: &'static str,
-    /// The parameters of the path and the query.
+    /// Path and query parameters.
     pub parameters: &'static [ParameterInfo],
     /// The JSON body of the request.
     pub body: Option<Describe>,
@@ -51,9 +52,9 @@ pub struct Operation {
     pub upload: Option<Describe>,
     /// The status of a successful response.
     pub status: u16,
-    /// The body of that response.
+    /// The body of a successful response.
     pub response: Describe,
-    /// Another successful status, which has no body.
+    /// An alternative success status, which has no body.
     pub empty_status: Option<u16>,
 }
 
@@ -80,7 +81,7 @@ pub struct Request<B> {
     pub method: &'static str,
     /// The path, percent-encoded.
     pub path: String,
-    /// The names and values of the query, not encoded.
+    /// Query parameters, not yet percent-encoded.
     pub query: Vec<(&'static str, String)>,
     /// The JSON body, if the endpoint takes one.
     pub body: Option<B>,
@@ -93,7 +94,7 @@ impl<B> Request<B> {
     }
 }
 
-/// Distributes the values of each parameter over the path and the query.
+/// Substitutes path parameters into the path and collects the rest as query parameters.
 fn fill(operation: &Operation, values: Vec<Vec<String>>) -> (String, Vec<(&'static str, String)>) {
     let (mut path, mut query) = (operation.path.to_owned(), Vec::new());
     for (ParameterInfo { name, .. }, values) in operation.parameters.iter().zip(values) {
@@ -112,9 +113,9 @@ fn fill(operation: &Operation, values: Vec<Vec<String>>) -> (String, Vec<(&'stat
 /// ```text
 /// /// The summary. Further sentences are the description.
 /// Name: METHOD "/path/{id}" {
-///     /// A parameter of the path, or else of the query.
+///     /// A path parameter if it appears in the path, otherwise a query parameter.
 ///     id: String,
-///     /// Another name on the wire.
+///     /// A parameter with a different wire name.
 ///     dry_run as "dryRun": bool,
 /// } body(JsonType) upload(Content) -> 201 Content, or 204;
 /// ```
@@ -202,7 +203,7 @@ mod tests {
         assert_eq!(request.path, "/gantry/jobs/x%2F%7Brun%7D%3F/runs/last/logs");
 
         let path = [("id", sent.id.as_str()), ("run", "last")].into_iter().collect();
-        // A query parameter must not override one of the path.
+        // A query parameter must not override a path parameter.
         let query =
             request.query.iter().map(|(name, value)| (*name, value.as_str())).chain([("id", "other")]);
         let received = JobRunLogs::from_request(&path, &query.collect(), ()).unwrap();
@@ -214,6 +215,6 @@ mod tests {
     fn an_invalid_parameter_is_named() {
         let path = [("id", "a"), ("run", "1")].into_iter().collect();
         let error = JobRunLogs::from_request(&path, &Query::parse("follow=maybe"), ()).err().unwrap();
-        assert_eq!(error.to_string(), "invalid value \"maybe\" of parameter follow: expected true or false");
+        assert_eq!(error.to_string(), "invalid value \"maybe\" for parameter follow: expected true or false");
     }
 }

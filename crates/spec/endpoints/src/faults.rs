@@ -7,7 +7,7 @@ use gantry_model::id::ResourceId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Stands for all faults in [`StopFault`]. No name begins with an underscore.
+/// Name that selects all faults in [`StopFault`]. Real fault names cannot start with an underscore.
 pub const ALL: &str = "_all";
 
 endpoints! {
@@ -17,46 +17,46 @@ endpoints! {
         filters: Filters,
     } -> 200 Json<Vec<Fault>>;
 
-    /// Creates a fault, which begins at once.
+    /// Creates a fault and starts it immediately.
     CreateFault: POST "/gantry/faults" {
-        /// Only validates it. The status is 204.
+        /// Validates the fault without creating it, and responds with 204.
         check: bool,
-        /// Replaces a fault of the same name that has ended.
+        /// Replaces a finished fault with the same name.
         replace: bool,
     } body(FaultSpec) -> 201 Json<CreatedFault>, or 204;
 
     /// Returns a fault.
     InspectFault: GET "/gantry/faults/{name}" {
-        /// The name or id of the fault.
+        /// The name or ID of the fault.
         name: String,
     } -> 200 Json<Fault>;
 
-    /// Stops a fault, and removes it with its records.
+    /// Stops a fault and removes it along with its event log.
     RemoveFault: DELETE "/gantry/faults/{name}" {
-        /// The name or id of the fault.
+        /// The name or ID of the fault.
         name: String,
     } -> 200 Json<Outcome>;
 
-    /// Stops a fault. This works on any node, also without managers.
+    /// Stops a fault. This works on any node, even if no manager is reachable.
     StopFault: POST "/gantry/faults/{name}/stop" {
-        /// The name or id of the fault, or `_all`.
+        /// The name or ID of the fault, or `_all`.
         name: String,
     } -> 200 Json<Outcome>;
 
-    /// Returns what a fault has done, and its effect on requests and health.
+    /// Returns a fault's event log and its impact on requests and health.
     GetFaultReport: GET "/gantry/faults/{name}/report" {
-        /// The name or id of the fault.
+        /// The name or ID of the fault.
         name: String,
     } -> 200 Json<Report>;
 
-    /// Lists the containers and nodes that a fault affects now.
+    /// Lists the containers and nodes currently affected by faults.
     ListInjections: GET "/gantry/injections" {} -> 200 Json<ActiveInjections>;
 }
 
-/// A new fault.
+/// The result of creating a fault.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct CreatedFault {
-    /// Its id.
+    /// The ID of the new fault.
     #[serde(rename = "ID")]
     pub id: ResourceId,
 }
@@ -65,7 +65,7 @@ pub struct CreatedFault {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ActiveInjections {
-    /// The injections.
+    /// Currently active injections.
     pub injections: Vec<Injection>,
     /// One message for each node that did not respond.
     pub warnings: Vec<String>,

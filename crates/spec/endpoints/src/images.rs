@@ -8,29 +8,30 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 endpoints! {
-    /// Builds an image from directories that the daemon can read as the client.
+    /// Builds an image from local directories, which the daemon reads on the client's behalf.
     BuildLocal: POST "/gantry/build" {} body(BuildBody) -> 200 JsonLines<BuildMessage>;
 
-    /// Builds an image from archives. The body is a line with the JSON of `POST /gantry/build`, followed by the
-    /// archives of its directories.
+    /// Builds an image from uploaded archives. The body is one line with the JSON body of
+    /// `POST /gantry/build`, followed by an archive for each directory.
     BuildFromArchives: POST "/gantry/build/archive" {} upload(Bytes) -> 200 JsonLines<BuildMessage>;
 
-    /// Verifies the signatures of an image in its registry against this node's policy. Credentials go in the header
-    /// `X-Registry-Auth`.
+    /// Verifies a registry image's signatures against this node's policy. Pass credentials in the
+    /// `X-Registry-Auth` header.
     VerifyImage: GET "/gantry/signatures" {
         /// The image reference.
         name: String,
-        /// The platform, such as `linux/arm64`. The default is that of the node.
+        /// The platform, such as `linux/arm64`. Defaults to the node's platform.
         platform: Option<String>,
     } -> 200 Json<VerifiedImage>;
 
-    /// Pulls an OCI artifact through this node's mirrors and proxies. Credentials go in the header `X-Registry-Auth`.
+    /// Pulls an OCI artifact through this node's mirrors and proxies. Pass credentials in the
+    /// `X-Registry-Auth` header.
     PullArtifact: GET "/gantry/artifacts" {
         /// The reference of the artifact.
         name: String,
     } -> 200 Json<Artifact>;
 
-    /// Pushes an OCI artifact, and returns its digest. Credentials go in the header `X-Registry-Auth`.
+    /// Pushes an OCI artifact and returns its digest. Pass credentials in the `X-Registry-Auth` header.
     PushArtifact: POST "/gantry/artifacts" {
         /// The reference of the artifact.
         name: String,
@@ -43,17 +44,17 @@ endpoints! {
     PruneRegistry: POST "/gantry/registry/prune" {} -> 200 Json<PrunedBlobs>;
 }
 
-/// The registry of a node.
+/// The status of a node's built-in registry.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct RegistryInfo {
-    /// The address that it listens on.
+    /// Listen address.
     pub address: Option<String>,
-    /// Its data directory.
+    /// Data directory.
     pub directory: String,
-    /// Its repositories.
+    /// Repositories and their tags.
     pub repositories: Vec<Repository>,
-    /// All of its blobs.
+    /// Number and size of all blobs.
     #[serde(flatten)]
     pub usage: BlobUsage,
     /// The blobs that pruning would remove.
@@ -61,32 +62,32 @@ pub struct RegistryInfo {
     pub reclaimable: BlobUsage,
 }
 
-/// A repository of a registry.
+/// A repository in the registry.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Repository {
-    /// Its name.
+    /// Repository name.
     pub name: String,
-    /// Its tags.
+    /// Tags in the repository.
     pub tags: Vec<String>,
 }
 
-/// An amount of blobs.
+/// The number and total size of a set of blobs.
 #[derive(Debug, Clone, Copy, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct BlobUsage {
-    /// Their number.
+    /// Number of blobs.
     pub blobs: u64,
-    /// Their size in bytes.
+    /// Total size in bytes.
     pub size: u64,
 }
 
-/// What pruning a registry has removed.
+/// The result of pruning the registry.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct PrunedBlobs {
-    /// The number of blobs.
+    /// Number of blobs removed.
     pub blobs: u64,
-    /// Their size in bytes.
+    /// Disk space reclaimed, in bytes.
     pub space_reclaimed: u64,
 }

@@ -13,75 +13,77 @@ endpoints! {
 
     /// Returns a job with its service spec.
     InspectJob: GET "/gantry/jobs/{id}" {
-        /// The name or id of the job.
+        /// The name or ID of the job.
         id: String,
     } -> 200 Json<Job>;
 
-    /// Removes a job with its runs.
+    /// Removes a job and its runs.
     RemoveJob: DELETE "/gantry/jobs/{id}" {
-        /// The name or id of the job.
+        /// The name or ID of the job.
         id: String,
-        /// Also removes it if other jobs depend on it.
+        /// Removes the job even if other jobs depend on it.
         force: bool,
     } -> 204 Empty;
 
     /// Starts a run, and returns the runs that were started.
     RunJob: POST "/gantry/jobs/{id}/run" {
-        /// The name or id of the job.
+        /// The name or ID of the job.
         id: String,
-        /// Repeats only the failed shards of a run.
+        /// Retries only the failed shards of a run.
         failed: bool,
-        /// With `failed`, the number of that run. The default is the last one.
+        /// The number of the run to retry with `failed`. Defaults to the latest run.
         run: Option<u64>,
         /// Does not start the jobs that depend on this one.
         alone: bool,
     } -> 200 Json<Vec<Run>>;
 
-    /// Stops runs that have not ended, and returns them.
+    /// Stops unfinished runs and returns them.
     StopJob: POST "/gantry/jobs/{id}/stop" {
-        /// The name or id of the job.
+        /// The name or ID of the job.
         id: String,
-        /// The number of the run. The default is all of them.
+        /// The number of the run to stop. Defaults to all unfinished runs.
         run: Option<u64>,
     } -> 200 Json<Vec<Run>>;
 
     /// Pauses the schedule of a job.
     PauseJob: POST "/gantry/jobs/{id}/pause" {
-        /// The name or id of the job.
+        /// The name or ID of the job.
         id: String,
     } -> 200 Json<Vec<Run>>;
 
     /// Resumes the schedule of a job.
     ResumeJob: POST "/gantry/jobs/{id}/resume" {
-        /// The name or id of the job.
+        /// The name or ID of the job.
         id: String,
     } -> 200 Json<Vec<Run>>;
 
-    /// Lists the next times at which a job is due.
+    /// Lists a job's upcoming scheduled times.
     NextJobTimes: GET "/gantry/jobs/{id}/next" {
-        /// The name or id of the job.
+        /// The name or ID of the job.
         id: String,
-        /// How many times to list: 10 by default, and at most 1,000.
+        /// The number of entries to list: 10 by default, and at most 1,000.
         count: Option<usize>,
-        /// The time to start from instead of now: RFC 3339, seconds since the Unix epoch, or a duration before now.
+        /// The time to start from instead of now: RFC 3339, seconds since the Unix epoch, or a duration
+        /// before now.
         from: Option<String>,
     } -> 200 Json<Vec<UpcomingTime>>;
 
-    /// Lists the next times of a schedule that no job has yet.
+    /// Previews the upcoming times of a schedule without creating a job.
     PreviewSchedule: GET "/gantry/schedule" {
-        /// The schedule, such as `0 3 * * *`. Semicolons separate several.
+        /// The schedule, such as `0 3 * * *`. Separate multiple expressions with semicolons.
         schedule: String,
         /// The IANA time zone. The default is UTC.
         zone: Option<String>,
-        /// How many times to list: 10 by default, and at most 1,000.
+        /// The number of entries to list: 10 by default, and at most 1,000.
         count: Option<usize>,
-        /// The time to start from instead of now: RFC 3339, seconds since the Unix epoch, or a duration before now.
+        /// The time to start from instead of now: RFC 3339, seconds since the Unix epoch, or a duration
+        /// before now.
         from: Option<String>,
     } -> 200 Json<Vec<UpcomingTime>>;
 
     /// Lists the runs of a job, newest first.
     ListJobRuns: GET "/gantry/jobs/{id}/runs" {
-        /// The name or id of the job.
+        /// The name or ID of the job.
         id: String,
         /// Filters by `state` and `cause`.
         filters: Filters,
@@ -91,15 +93,15 @@ endpoints! {
 
     /// Returns a run.
     InspectJobRun: GET "/gantry/jobs/{id}/runs/{run}" {
-        /// The name or id of the job.
+        /// The name or ID of the job.
         id: String,
         /// The number of the run, or `last`.
         run: String,
     } -> 200 Json<Run>;
 
-    /// Lists a run and the runs that it is connected with by dependencies.
+    /// Lists all runs in a run's dependency graph.
     JobRunGraph: GET "/gantry/jobs/{id}/runs/{run}/graph" {
-        /// The name or id of the job.
+        /// The name or ID of the job.
         id: String,
         /// The number of the run, or `last`.
         run: String,
@@ -107,11 +109,11 @@ endpoints! {
 
     /// Streams the logs of a run. At least one of `stdout` and `stderr` is required.
     JobRunLogs: GET "/gantry/jobs/{id}/runs/{run}/logs" {
-        /// The name or id of the job.
+        /// The name or ID of the job.
         id: String,
         /// The number of the run, or `last`.
         run: String,
-        /// Only these shards.
+        /// Restricts the output to these shards.
         shard: Vec<String>,
         /// Prefixes each line with its shard, attempt and node, if there are several.
         names: bool,
@@ -121,15 +123,15 @@ endpoints! {
         stderr: bool,
         /// Keeps streaming until the run ends.
         follow: bool,
-        /// Prefixes each line with its time.
+        /// Prefixes each line with its timestamp.
         timestamps: bool,
-        /// Prefixes each line with the ids of its node, service and task.
+        /// Prefixes each line with the IDs of its node, service and task.
         details: bool,
-        /// The number of lines from the end, or `all`.
+        /// The number of lines to show from the end of the logs, or `all`.
         tail: Option<String>,
         /// The earliest time: RFC 3339, seconds since the Unix epoch, or a duration before now.
         since: Option<String>,
-        /// The latest time, in the same formats.
+        /// The latest time, in the same formats as `since`.
         until: Option<String>,
     } -> 200 LogFrames;
 }

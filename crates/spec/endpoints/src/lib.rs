@@ -1,8 +1,18 @@
-//! Gantry's own HTTP API: the endpoints below `/gantry`.
+//! Typed definitions of Gantry's own HTTP API, the endpoints under `/gantry`.
 //!
-//! Each endpoint is a struct that implements [`Endpoint`]. Its fields are the parameters and the body of a request. The
-//! CLI sends the struct, a handler receives it, and [`openapi`] describes it, so the three cannot disagree. These
-//! endpoints have no API version. Docker's are in `gantry_api`.
+//! Each endpoint is a struct that implements [`Endpoint`], with the request's parameters and body as its
+//! fields. The CLI sends the struct, a handler receives it, and [`openapi`] documents it, so the three always
+//! agree. These endpoints are unversioned. The Docker Engine API types are in `gantry_api`. This crate
+//! performs no I/O.
+//!
+//! # Modules
+//!
+//! - Workloads: [`applications`], [`jobs`], [`schedulers`], [`images`].
+//! - Administration: [`auth`], [`cluster`], [`node`], [`resources`], [`monitoring`], [`faults`].
+//! - Unstable endpoints for Gantry's own components: [`internal`].
+//! - Body formats and the API document: [`content`], [`openapi`].
+//!
+//! # Examples
 //!
 //! ```
 //! use gantry_endpoints::Endpoint;
@@ -11,8 +21,6 @@
 //! let request = RemoveJob { id: "backup".into(), force: true }.into_request();
 //! assert_eq!((request.method, request.path.as_str()), ("DELETE", "/gantry/jobs/backup"));
 //! ```
-//!
-//! Pure: no I/O.
 
 #[macro_use]
 mod endpoint;

@@ -9,26 +9,28 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
 endpoints! {
-    /// Lists the alerts of this node and, on a manager, those of the cluster. Responds with 503 until the daemon has
-    /// evaluated its alert rules.
+    /// Lists this node's alerts and, on a manager, cluster-wide alerts. Responds with 503 until the daemon
+    /// has evaluated its alert rules.
     ListAlerts: GET "/gantry/alerts" {} -> 200 Json<Vec<Alert>>;
 
-    /// Returns the alerts of this node and, on a manager, those of the cluster and of all other nodes.
+    /// Returns the overall health and active alerts. On a manager, the result covers the cluster and all
+    /// nodes.
     GetStatus: GET "/gantry/status" {} -> 200 Json<StatusReport>;
 
-    /// Returns the resource usage over time. Without a container, a service or a volume, it is that of the node.
+    /// Returns resource usage over time for a container, service or volume. Defaults to the node's usage.
     GetUsageHistory: GET "/gantry/history" {
         /// The time range: `hour` (the default), `day`, or `now` for the latest sample.
         span: Option<String>,
-        /// The name or id of a container.
+        /// The name or ID of a container.
         container: Option<String>,
-        /// The id of a service. Its containers on this node are added up.
+        /// The ID of a service. Usage is summed over its containers on this node.
         service: Option<String>,
         /// The name of a volume.
         volume: Option<String>,
     } -> 200 Json<Charts>;
 
-    /// Lists the TCP connections of the containers on this node, including those that ended within the last minute.
+    /// Lists the TCP connections of the containers on this node, including those that ended within the last
+    /// minute.
     ListConnections: GET "/gantry/connections" {} -> 200 Json<Vec<ContainerConnections>>;
 }
 
@@ -36,19 +38,19 @@ endpoints! {
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct StatusReport {
-    /// The conclusion from `Alerts` and `Unknown`.
+    /// Overall health, derived from `Alerts` and `Unknown`.
     pub status: OverallStatus,
-    /// The active alerts: critical ones first, and then the oldest. Silenced ones come last.
+    /// Active alerts, ordered by severity and then oldest first. Silenced alerts come last.
     pub alerts: Vec<Alert>,
     /// The reasons why alerts may be missing, such as a node that does not respond.
     pub unknown: Vec<String>,
-    /// The state of the cluster. Only a manager with a leader reports it.
+    /// Cluster summary. Reported only by a manager, and only while the cluster has a leader.
     pub cluster: Option<ClusterSummary>,
     /// Whether this node is a worker, and so reports only its own alerts.
     pub is_worker: bool,
 }
 
-/// Whether anything needs attention. Silenced alerts do not count.
+/// The overall health status. Silenced alerts are ignored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum OverallStatus {
@@ -58,13 +60,13 @@ pub enum OverallStatus {
     Warning,
     /// There is a critical alert.
     Critical,
-    /// Alerts may be missing, and no critical one is known.
+    /// No critical alert is known, but the list of alerts may be incomplete.
     #[default]
     Unknown,
 }
 
 impl OverallStatus {
-    /// Draws the conclusion from the alerts, and from the reasons why some may be missing.
+    /// Derives the status from the alerts and from `unknown`, the reasons the list may be incomplete.
     pub fn new(alerts: &[Alert], unknown: &[String]) -> Self {
         match alerts.iter().filter(|alert| !alert.is_silenced()).map(|alert| alert.severity).min() {
             Some(Severity::Critical) => Self::Critical,
@@ -82,11 +84,11 @@ impl OverallStatus {
 pub struct ClusterSummary {
     /// The number of nodes.
     pub nodes: usize,
-    /// How many of them are ready.
+    /// The number of ready nodes.
     pub ready_nodes: usize,
-    /// The number of services, without stopped ones, and without jobs that have containers only during a run.
+    /// The number of services, excluding stopped services and transient jobs.
     pub services: usize,
-    /// How many of them have all their tasks running or finished.
+    /// The number of services whose tasks are all running or finished.
     pub complete_services: usize,
     /// The number of services that were stopped or scaled to zero by a user.
     #[serde(default)]
@@ -99,47 +101,48 @@ pub struct ClusterSummary {
 pub struct Alert {
     /// The name of the rule, such as `DiskFull`.
     pub rule: String,
-    /// How serious it is.
+    /// Severity level.
     pub severity: Severity,
-    /// The node, service or container.
+    /// The affected node, service or container.
     pub about: String,
-    /// What is wrong, and why.
+    /// Description of the problem and its cause.
     pub summary: String,
-    /// What to do. Commands are in backticks.
+    /// Suggested remedy, with commands in backticks.
     pub advice: String,
-    /// When it began.
+    /// Time at which the problem began.
     #[schemars(with = "Time")]
     pub since: Timestamp,
-    /// Whether every manager reports it.
+    /// Whether the alert is cluster-wide, so that every manager reports it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_of_cluster: bool,
-    /// The name of the node that raised it. Only `/gantry/status` sets it, and only if the alert is not of the cluster.
+    /// The name of the node that raised the alert. Set only by `/gantry/status`, and not for cluster-wide
+    /// alerts.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub node: String,
-    /// The names of the silences that mute it.
+    /// The names of the silences that mute the alert.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silenced_by: Vec<String>,
 }
 
 impl Alert {
-    /// Whether a silence mutes it.
+    /// Returns whether any silence mutes the alert.
     pub fn is_silenced(&self) -> bool {
         !self.silenced_by.is_empty()
     }
 }
 
-/// How serious an alert is.
+/// The severity of an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// Something does not work.
+    /// A component has failed.
     Critical,
-    /// Something is degraded, or will fail soon.
+    /// A component is degraded or will fail soon.
     Warning,
 }
 
 impl Severity {
-    /// Returns its name in the API.
+    /// Returns the severity's name in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Critical => "critical",
@@ -152,20 +155,20 @@ impl Severity {
 #[derive(Debug, Default, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Charts {
-    /// Seconds since the Unix epoch.
+    /// Sample times, in seconds since the Unix epoch.
     pub times: Vec<u32>,
     /// CPU usage in percent of one CPU.
     #[serde(rename = "CPU")]
     pub cpu: Vec<f32>,
     /// Memory in bytes.
     pub memory: Vec<f32>,
-    /// Bytes per second that were received from the network.
+    /// Network bytes received per second.
     pub received: Vec<f32>,
-    /// Bytes per second that were sent.
+    /// Network bytes sent per second.
     pub sent: Vec<f32>,
-    /// Bytes per second that were read from disks.
+    /// Disk bytes read per second.
     pub read: Vec<f32>,
-    /// Bytes per second that were written.
+    /// Disk bytes written per second.
     pub written: Vec<f32>,
     /// The number of processes.
     pub processes: Vec<f32>,
@@ -178,20 +181,21 @@ pub struct Charts {
 #[derive(Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ContainerConnections {
-    /// The id of the container.
+    /// The ID of the container.
     #[serde(rename = "ContainerID")]
     pub container_id: ContainerId,
-    /// Its name.
+    /// The name of the container.
     pub name: String,
-    /// The id of its service, if it has one.
+    /// The ID of the container's service, if any.
     #[serde(rename = "ServiceID", skip_serializing_if = "Option::is_none")]
     pub service_id: Option<String>,
-    /// Its connections.
+    /// The container's incoming and outgoing connections.
     #[serde(flatten)]
     pub connections: Connections,
 }
 
-/// Connections by direction. One that has ended is known only to the side that closed it first.
+/// TCP connections, grouped by direction. A closed connection is visible only on the side that closed it
+/// first.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Connections {
@@ -201,7 +205,7 @@ pub struct Connections {
     pub called_by: Vec<ConnectionCount>,
 }
 
-/// The connections with one address and port.
+/// The connection count for one address and port.
 #[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ConnectionCount {

@@ -11,15 +11,15 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 endpoints! {
-    /// Returns what garbage collection would remove and keep, and why.
+    /// Performs a dry run of garbage collection, with the reason for each decision.
     PreviewGc: GET "/gantry/gc" {
-        /// Decides as if the disk were full.
+        /// Selects objects as if the disk were full.
         all: bool,
     } -> 200 Json<GcReport>;
 
     /// Runs garbage collection now.
     RunGc: POST "/gantry/gc" {
-        /// Decides as if the disk were full.
+        /// Selects objects as if the disk were full.
         all: bool,
     } -> 200 Json<GcReport>;
 
@@ -33,15 +33,15 @@ endpoints! {
     RestoreVolume: POST "/gantry/volumes/restore" {
         /// The name of the volume.
         name: String,
-        /// Replaces the files that the volume has.
+        /// Replaces the volume's existing contents.
         force: bool,
-        /// Only checks that the volume can be restored, without a body. The status is 204.
+        /// Only checks that the volume can be restored, and responds with 204. No body is needed.
         check: bool,
     } upload(Zstd) -> 200 Json<VolumeInfo>, or 204;
 
     /// Starts an exec with its stdio on a WebSocket. Its processes get SIGHUP when the WebSocket closes.
     OpenTerminal: GET "/gantry/exec/{id}/terminal" {
-        /// The id of the exec.
+        /// The ID of the exec.
         id: String,
         /// The height of the terminal in rows.
         h: Option<u16>,
@@ -52,15 +52,16 @@ endpoints! {
     /// Returns the state of the migration from Docker, or `null` if none has begun.
     InspectMigration: GET "/gantry/migration" {} -> 200 Json<Option<Status>>;
 
-    /// Returns what a migration from Docker would do.
+    /// Previews a migration from Docker.
     PlanMigration: POST "/gantry/migration/plan" {} body(Request) -> 200 Json<Plan>;
 
     /// Migrates from Docker.
     StartMigration: POST "/gantry/migration" {} body(Request) -> 200 JsonLines<JsonMessage>;
 
-    /// Returns the containers and volumes to Docker.
+    /// Rolls back the migration, handing containers and volumes back to Docker.
     RevertMigration: POST "/gantry/migration/back" {
-        /// Removes newer containers and services that use what is returned.
+        /// Removes containers and services created since the migration that use the objects being handed
+        /// back.
         force: bool,
     } -> 200 JsonLines<JsonMessage>;
 
@@ -68,43 +69,43 @@ endpoints! {
     FinishMigration: POST "/gantry/migration/finish" {} -> 200 JsonLines<JsonMessage>;
 }
 
-/// The decisions of garbage collection.
+/// The result of a garbage collection run or dry run.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct GcReport {
-    /// Whether the daemon collects garbage by itself.
+    /// Whether automatic garbage collection is enabled.
     pub enabled: bool,
     /// The size of the data directory's file system in bytes.
     pub disk_size: u64,
-    /// How many of them are used.
+    /// Used space on the file system, in bytes.
     pub disk_used: u64,
-    /// The usage in percent above which the daemon frees space.
+    /// Disk usage percentage above which the daemon starts freeing space.
     pub high: u64,
-    /// The usage in percent at which it stops.
+    /// Disk usage percentage at which the daemon stops freeing space.
     pub low: u64,
     /// The decision for each object.
     pub things: Vec<GcEntry>,
 }
 
-/// The decision for one object.
+/// The garbage collection decision for one object.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct GcEntry {
-    /// `container`, `volume`, `image` or `build-cache`.
+    /// Object type: `container`, `volume`, `image` or `build-cache`.
     pub kind: String,
-    /// Its id.
+    /// Object ID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its name.
+    /// Object name.
     pub name: String,
-    /// How many bytes removing it frees.
+    /// Bytes freed by removing the object.
     pub size: u64,
-    /// When it was last used.
+    /// Time of last use.
     #[schemars(with = "Time")]
     pub last_used: Timestamp,
-    /// Whether it is removed.
+    /// Whether the object is removed or kept.
     pub fate: GcDecision,
-    /// Why.
+    /// Reason for the decision.
     #[serde(rename = "Why")]
     pub reason: String,
 }
@@ -112,13 +113,13 @@ pub struct GcEntry {
 /// Whether garbage collection removes an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum GcDecision {
-    /// It is removed.
+    /// The object is removed.
     #[serde(rename = "goes")]
     Remove,
-    /// It would be removed if the disk were full.
+    /// The object would be removed if the disk were full.
     #[serde(rename = "could go")]
     Removable,
-    /// It is kept.
+    /// The object is kept.
     #[serde(rename = "stays")]
     Keep,
 }

@@ -1,7 +1,7 @@
 //! Generates the [OpenAPI 3.1](https://spec.openapis.org/oas/v3.1.0) document.
 //!
-//! A type has two schemas, because a request may omit fields that a response always has. The name of the one for
-//! requests ends with `Input`.
+//! Each type has separate request and response schemas, because a request may omit fields that a response
+//! always includes. Request schema names end in `Input`.
 
 use crate::content::{Describe, Json};
 use crate::endpoint::Operation;
@@ -18,17 +18,19 @@ endpoints! {
 }
 
 const SCHEMAS: &str = "#/components/schemas/";
-/// Where references to the schemas of requests point until those get their final names.
+/// Temporary reference prefix for request schemas, used until they are given their final names.
 const INPUTS: &str = "#/inputs/";
-/// The parameter that is replaced by each kind of resource.
+/// Path parameter that is expanded once per resource kind.
 const KIND: &str = "kind";
 
 const DESCRIPTION: &str = "The endpoints that Gantry adds to the Docker Engine API. The daemon serves both on its \
 Unix socket and, if configured, over TLS. Clients on the Unix socket are identified by their account, and others by \
 a client certificate or a bearer token.";
 
-/// Describes these endpoints. Those with a `{kind}` in their path appear once for each kind of resource. `is_public`
-/// says whether a path needs no authentication.
+/// Builds the OpenAPI document for `operations`.
+///
+/// Operations with `{kind}` in their path are emitted once per resource kind. `is_public` identifies the
+/// paths that need no authentication.
 pub fn document(operations: &[&Operation], kinds: &[KindSchema], is_public: fn(&str) -> bool) -> Value {
     let mut schemas = Schemas::new();
     let mut paths = json!({});
@@ -119,11 +121,12 @@ impl Schemas {
         described
     }
 
-    /// Adds the kinds of resources, and returns all schemas by name.
+    /// Adds the schemas of the resource kinds and returns all schemas by name.
     fn finish(mut self, kinds: &[KindSchema]) -> Map<String, Value> {
         let mut all = Map::new();
         for kind in kinds {
-            // Both directions use the schema for requests: a spec is served as it was written, or with fields removed.
+            // Responses also use the request schema, because a spec is returned as written, apart from
+            // redacted fields.
             let spec = (kind.spec)(&mut self.input);
             let resource = |metadata: Schema| {
                 let properties = json!({"Kind": {"const": kind.name}, "Metadata": metadata, "Spec": spec});
@@ -154,7 +157,7 @@ fn content(describe: Describe, generator: &mut SchemaGenerator) -> Option<Value>
 
 /// Rewrites a derived schema into forms that client generators support.
 fn simplify(schema: &mut Schema) {
-    // These are mostly empty values, and openapi-typescript makes a field with a default required.
+    // Defaults are mostly empty values, and openapi-typescript treats a field with a default as required.
     schema.remove("default");
     let variants = schema.get("oneOf").and_then(Value::as_array).into_iter().flatten();
     let constants: Option<Vec<(&str, &str)>> = variants
@@ -172,7 +175,8 @@ fn simplify(schema: &mut Schema) {
     }
 }
 
-/// Gives a name to each object that is nested in a variant of an enum. Generators would have to make one up.
+/// Hoists objects nested in enum variants into named schemas, so that client generators need not invent
+/// names.
 fn name_nested_objects(all: &mut Map<String, Value>) {
     let mut named = Map::new();
     for (name, schema) in all.iter_mut() {
@@ -187,7 +191,7 @@ fn name_nested_objects(all: &mut Map<String, Value>) {
     all.extend(named);
 }
 
-/// `maintenance-window` becomes `MaintenanceWindow`.
+/// Converts a name such as `maintenance-window` to `MaintenanceWindow`.
 fn pascal_case(name: &str) -> String {
     name.split('-').flat_map(|word| word.split_at_checked(1)).map(|(a, b)| a.to_uppercase() + b).collect()
 }
@@ -196,7 +200,7 @@ fn schema_name(kind: &KindSchema) -> String {
     pascal_case(kind.name) + "Resource"
 }
 
-/// Specializes the description of an endpoint that serves all kinds of resources.
+/// Specializes a generic resource operation for one kind.
 fn for_kind(mut described: Value, operation: &Operation, kind: &KindSchema) -> Value {
     described["operationId"] = operation.id.replace("Resource", &schema_name(kind)).into();
     if let Value::Array(parameters) = &mut described["parameters"] {

@@ -1,4 +1,4 @@
-//! The types that parameters of paths and queries can have.
+//! Supported types for path and query parameters.
 
 use gantry_api::filters::Filters;
 use gantry_api::query::{Query, QueryError};
@@ -12,7 +12,7 @@ pub trait Parameter: Sized {
 
     fn into_values(self) -> Vec<String>;
 
-    /// Returns its JSON Schema.
+    /// Returns the parameter's JSON Schema.
     fn schema() -> Value;
 }
 
@@ -95,7 +95,7 @@ macro_rules! numbers {
 
 numbers!(i64, u16, u64, usize);
 
-/// Docker's `filters`: JSON within the query.
+/// Docker's JSON-encoded `filters` parameter.
 impl Parameter for Filters {
     fn read(query: &Query, name: &str) -> Result<Self, QueryError> {
         Ok(Filters::parse(query.get(name).unwrap_or_default())?)

@@ -1,4 +1,5 @@
-//! Resources of any kind, and views of quotas, QoS classes, maintenance windows and volumes (docs/resources.md).
+//! Resources of any kind, and views of quotas, QoS classes, maintenance windows and volumes
+//! (docs/resources.md).
 
 use crate::content::{Empty, Json};
 use gantry_api::filters::Filters;
@@ -16,37 +17,37 @@ endpoints! {
 
     /// Lists the resources of a kind that the client may read.
     ListResources: GET "/gantry/resources/{kind}" {
-        /// The kind.
+        /// The resource kind.
         kind: String,
         /// Filters by `name` and `label`.
         filters: Filters,
-        /// Streams the resources and then their changes instead, each on a line as
+        /// Streams the current resources followed by changes, one per line, as
         /// `{"Type": "put" or "delete", "Resource": …}`.
         watch: bool,
     } -> 200 Json<Vec<RawResource>>;
 
     /// Returns a resource.
     InspectResource: GET "/gantry/resources/{kind}/{name}" {
-        /// The kind.
+        /// The resource kind.
         kind: String,
-        /// The name.
+        /// The resource name.
         name: String,
     } -> 200 Json<RawResource>;
 
-    /// Creates (201) or updates (204) a resource. If `Metadata.Version` is set and the resource has changed since, the
-    /// status is 409.
+    /// Creates (201) or updates (204) a resource. If `Metadata.Version` is set and the resource has changed
+    /// since, the status is 409.
     PutResource: PUT "/gantry/resources/{kind}/{name}" {
-        /// The kind.
+        /// The resource kind.
         kind: String,
-        /// The name.
+        /// The resource name.
         name: String,
     } body(RawResource) -> 201 Empty, or 204;
 
     /// Removes a resource that is not in use.
     RemoveResource: DELETE "/gantry/resources/{kind}/{name}" {
-        /// The kind.
+        /// The resource kind.
         kind: String,
-        /// The name.
+        /// The resource name.
         name: String,
     } -> 204 Empty;
 
@@ -98,7 +99,7 @@ endpoints! {
         name: String,
     } -> 204 Empty;
 
-    /// Lists the maintenance windows with their nodes and next times.
+    /// Lists the maintenance windows with their nodes and next occurrences.
     ListWindows: GET "/gantry/maintenance" {} -> 200 Json<Vec<WindowView>>;
 
     /// Creates a maintenance window.
@@ -116,7 +117,7 @@ endpoints! {
         name: String,
     } body(NamedSettings) -> 204 Empty;
 
-    /// Removes a maintenance window. Its nodes become available at once.
+    /// Removes a maintenance window. Its nodes become available immediately.
     RemoveWindow: DELETE "/gantry/maintenance/{name}" {
         /// The name of the window.
         name: String,
@@ -126,7 +127,7 @@ endpoints! {
     ListBoundVolumes: GET "/gantry/volumes" {} -> 200 Json<Vec<BoundVolume>>;
 }
 
-/// A volume resource with its users.
+/// A volume resource and the services that use it.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct BoundVolume {
@@ -135,9 +136,9 @@ pub struct BoundVolume {
     /// The node that has the data.
     #[serde(rename = "NodeID")]
     pub node_id: NodeId,
-    /// The names of the services and jobs that use it.
+    /// The names of the services and jobs that use the volume.
     pub services: Vec<String>,
-    /// Why one of them waits for its data; empty if none does.
+    /// Reason a service is waiting for the volume's data; empty if none is waiting.
     pub waiting_reason: String,
 }
 
@@ -145,9 +146,10 @@ pub struct BoundVolume {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NamedSettings {
-    /// The name. An update ignores it.
+    /// Resource name. Ignored on update.
     pub name: String,
-    /// The values by the names of the CLI's flags, such as `{"memory": "4g"}`. An update requires it, and replaces all of them.
+    /// Values keyed by CLI flag name, such as `{"memory": "4g"}`. Required on update, where it replaces all
+    /// existing settings.
     pub settings: Option<Settings>,
 }
 
@@ -155,6 +157,6 @@ pub struct NamedSettings {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct UpdatedServices {
-    /// Their names.
+    /// The names of the updated services.
     pub services: Vec<String>,
 }

@@ -7,13 +7,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 endpoints! {
-    /// Subscribes to offers and to the states of tasks. It replaces an earlier subscription at this manager.
+    /// Subscribes to offers and task status updates. Replaces any earlier subscription on this manager.
     Subscribe: POST "/gantry/schedulers/{name}/subscribe" {
         /// The name of the scheduler.
         name: String,
     } body(Subscription) -> 200 JsonLines<Event>;
 
-    /// Launches tasks on the node of an offer.
+    /// Accepts an offer and launches tasks on its node.
     AcceptOffer: POST "/gantry/schedulers/{name}/accept" {
         /// The name of the scheduler.
         name: String,
@@ -31,7 +31,8 @@ endpoints! {
         name: String,
     } -> 200 Json<Vec<Report>>;
 
-    /// Launches tasks without an offer. A full cluster makes no offers, so this is how an owner claims its share.
+    /// Launches tasks without an offer. A full cluster makes no offers, so this is how an owner claims its
+    /// share.
     QueueTasks: POST "/gantry/schedulers/{name}/tasks" {
         /// The name of the scheduler.
         name: String,
@@ -62,7 +63,7 @@ endpoints! {
     } -> 204 Empty;
 }
 
-/// The offers that a scheduler wants.
+/// A scheduler's criteria for offers.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Subscription {
@@ -71,37 +72,37 @@ pub struct Subscription {
     /// The minimum CPU of an offer, in billionths of a CPU.
     #[serde(rename = "NanoCPUs")]
     pub nano_cpus: i64,
-    /// The minimum memory of an offer.
+    /// The minimum memory of an offer, in bytes.
     pub memory_bytes: i64,
 }
 
-/// The tasks for an offer.
+/// A request to accept an offer.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Acceptance {
-    /// The id of the offer.
+    /// The ID of the offer.
     pub offer: String,
-    /// The tasks, each in the form of a service.
+    /// Tasks to launch, each given as a service spec.
     pub tasks: Vec<ServiceSpec>,
 }
 
-/// Tasks that wait for any node.
+/// A request to queue tasks for any node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct QueuedTasks {
-    /// The owner whose quota and share they use.
+    /// The owner whose quota and share the tasks use.
     pub owner: String,
-    /// The tasks, each in the form of a service.
+    /// Tasks to launch, each given as a service spec.
     pub tasks: Vec<ServiceSpec>,
 }
 
-/// The offers that a scheduler declines.
+/// A request to decline offers.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Refusal {
-    /// The id of an offer. If it is empty, all offers are declined, including future ones.
+    /// The ID of an offer. If it is empty, all offers are declined, including future ones.
     pub offer: String,
-    /// For how long the offer is not made again: 5 seconds by default, and at most a day.
+    /// Seconds to wait before repeating the offer: 5 by default, and at most one day.
     pub refuse_seconds: Option<f64>,
 }
 
@@ -109,6 +110,6 @@ pub struct Refusal {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Launched {
-    /// The fields of the request that were ignored.
+    /// Warnings about ignored request fields.
     pub warnings: Vec<String>,
 }
