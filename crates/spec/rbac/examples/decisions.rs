@@ -1,4 +1,5 @@
-//! The time of a decision with 1 000 users and 10 000 grants: `cargo xtask bench decisions`. It includes finding the user.
+//! Benchmarks authorization, including user lookup, with 1,000 users and 10,000 grants. Run with
+//! `cargo xtask bench decisions`.
 
 use gantry_rbac::record::{Entry, Group, Record, User};
 use gantry_rbac::{Grant, Identity, Kind, Labels, Operation, Policy, Verb};
@@ -29,7 +30,7 @@ fn measure(title: &str, records: impl Iterator<Item = Record>) {
     let compiled = begun.elapsed();
     let mut allowed = 0;
     let decide = |round: usize| {
-        // Half of these are in nobody's grants.
+        // Half of these numbers match no grant.
         let number = round * 7919 % (2 * GRANTS);
         let others = (0..10).map(|other| (format!("com.example.label{other}"), "value".to_owned()));
         let labels: Labels =
@@ -45,7 +46,8 @@ fn measure(title: &str, records: impl Iterator<Item = Record>) {
     times.sort_unstable();
     let (median, slow) = (times[times.len() / 2], times[times.len() * 99 / 100]);
     println!(
-        "{title}: median {median:?}, 99 % within {slow:?} (goal: 20 µs), {allowed} of {} allowed; a change takes {compiled:.1?}",
+        "{title}: median {median:?}, 99 % within {slow:?} (goal: 20 µs), {allowed} of {} allowed; a change \
+         takes {compiled:.1?}",
         times.len()
     );
 }

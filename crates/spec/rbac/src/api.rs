@@ -1,4 +1,4 @@
-//! The bodies of the API for rights (docs/rights.md).
+//! Request and response bodies of the access control API (docs/rights.md).
 
 use crate::Grant;
 use crate::record::{Token, User};
@@ -6,10 +6,10 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What the text of a token begins with. Its id and `_` follow, and then the secret.
+/// Prefix of token strings, which have the form `gantry_ID_SECRET`.
 pub const TOKEN_PREFIX: &str = "gantry_";
 
-/// A record as the API shows it.
+/// A record, as returned by the API.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 #[schemars(rename = "{S}View")]
@@ -17,110 +17,111 @@ pub struct RecordView<S> {
     /// The record, without its secrets.
     #[serde(flatten)]
     pub record: S,
-    /// A change names it, in the parameter `version`. 0 for a built-in role.
+    /// Record version, to be passed in the `version` parameter of an update. 0 for built-in roles.
     pub version: u64,
-    /// When it was made.
+    /// Creation time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<gantry_model::time::Time>")]
     pub created_at: Option<Timestamp>,
-    /// For a user, whether it has a password.
+    /// Whether a password is set (users only).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has_password: Option<bool>,
-    /// For a group, its users.
+    /// Member usernames (groups only).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<String>>,
-    /// For a socket, its path on this node.
+    /// Path on this node (scoped sockets only).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
 }
 
-/// `POST /gantry/users`.
+/// Body of `POST /gantry/users`.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NewUser {
-    /// The user.
+    /// The user to create.
     #[serde(flatten)]
     pub user: User,
-    /// Its password, or nothing.
+    /// Initial password; empty for none.
     pub password: String,
 }
 
-/// `PUT /gantry/users/NAME/password`.
+/// Body of `PUT /gantry/users/NAME/password`.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NewPassword {
-    /// The new one. An empty one removes it.
+    /// New password. An empty value removes the password.
     pub password: String,
-    /// The present one. Only who may change all users needs none.
+    /// Current password. Required unless the caller may update all users.
     pub current: String,
 }
 
-/// `POST /gantry/login`.
+/// Body of `POST /gantry/login`.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Login {
     /// The user's name.
     pub user: String,
-    /// Its password.
+    /// The user's password.
     pub password: String,
 }
 
-/// `POST /gantry/tokens`.
+/// Body of `POST /gantry/tokens`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NewToken {
-    /// Whose it is; empty means the client's user.
+    /// User who will own the token; empty means the caller.
     pub user: String,
-    /// For how many seconds it is good; 0 means 30 days.
+    /// Lifetime in seconds; 0 means 30 days.
     pub lifetime: u64,
-    /// What it is for.
+    /// Purpose of the token.
     pub description: String,
-    /// If not empty, the token has only those of the user's permissions that these grants also give.
+    /// Token scope. If not empty, the token is limited to the intersection of these grants and the user's
+    /// permissions.
     pub only: Vec<Grant>,
 }
 
-/// The answer with a new token or session. Nobody can read its text again.
+/// A newly issued token or session. The secret cannot be retrieved later.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct IssuedToken {
-    /// What the store has, without the hash.
+    /// The stored record, without its hash.
     #[serde(flatten)]
     pub record: Token,
-    /// The text for `Authorization: Bearer`.
+    /// Secret value for the `Authorization: Bearer` header.
     pub token: String,
 }
 
-/// `GET /gantry/whoami`.
+/// Response of `GET /gantry/whoami`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Whoami {
-    /// The user, `root`, or `socket:NAME`.
+    /// Caller identity: a username, `root` or `socket:NAME`.
     pub name: String,
-    /// How the client showed that.
+    /// Authentication method.
     pub by: String,
-    /// The id of its token or session.
+    /// ID of the token or session in use.
     #[serde(rename = "TokenID", skip_serializing_if = "String::is_empty")]
     pub token_id: String,
-    /// When that ends.
+    /// Expiration time of the token or session.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<gantry_model::time::Time>")]
     pub expires_at: Option<Timestamp>,
     /// The user's groups.
     pub groups: Vec<String>,
-    /// The grants of the user and its groups.
+    /// The user's direct and group grants.
     pub grants: Vec<Grant>,
-    /// What the token or socket leaves of them.
+    /// Scope of the token or socket, which further restricts the grants.
     pub only: Vec<Grant>,
     /// Whether the cluster has users.
     pub has_users: bool,
 }
 
-/// `GET /gantry/can-i`.
+/// Response of `GET /gantry/can-i`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AccessReview {
-    /// The decision.
+    /// Whether the operation is allowed.
     pub allowed: bool,
-    /// Why not, and who can change that.
+    /// Reason for a denial, including who can grant access.
     pub reason: String,
 }

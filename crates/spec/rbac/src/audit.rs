@@ -1,27 +1,27 @@
-//! One line of the audit log. It has no body, query or header of a request, so it has no secret.
+//! Audit log entries. They omit request bodies, queries and headers, so they never contain secrets.
 
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How a request ended.
+/// The outcome of an audited request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "AuditOutcome")]
 pub enum Outcome {
-    /// It has no answer: it still runs, its client went away, or the daemon died.
+    /// No response was recorded: the request is in progress, the client disconnected, or the daemon crashed.
     #[default]
     Begun,
-    /// It was allowed, and its answer began well.
+    /// The request was allowed and returned a success status.
     Done,
-    /// It was allowed, and its answer is an error.
+    /// The request was allowed but returned an error.
     Failed,
-    /// The client is unknown, or lacks a right.
+    /// The client was not authenticated or lacked a permission.
     Refused,
 }
 
 impl Outcome {
-    /// Its word.
+    /// Returns the outcome's name in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Begun => "begun",
@@ -32,45 +32,45 @@ impl Outcome {
     }
 }
 
-/// Who did what from where.
+/// The audit record of one request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AuditEntry {
-    /// When the request came. No two requests of one node have the same time.
+    /// Time at which the request arrived. Unique per node.
     #[schemars(with = "gantry_model::time::Time")]
     pub time: Timestamp,
-    /// The node that took it.
+    /// Node that received the request.
     pub node: String,
-    /// The user, `root`, or `socket:NAME`; empty if the client is unknown.
+    /// Caller identity: a username, `root` or `socket:NAME`. Empty if unauthenticated.
     pub user: String,
-    /// How the client showed that: `account`, `certificate`, `token ID`, `password`, `socket`, …
+    /// Authentication method, such as `account`, `certificate`, `token ID`, `password` or `socket`.
     pub by: String,
-    /// An address, or the user id and process id of a local client.
+    /// Remote address, or the UID and PID of a local client.
     pub from: String,
-    /// A verb of grants, or `login`. For a refusal, the one that is missing.
+    /// RBAC verb, or `login`. For a denied request, this is the missing verb.
     pub verb: String,
-    /// The kind of thing.
+    /// Object kind.
     pub kind: String,
-    /// Its name.
+    /// Object name.
     pub name: String,
-    /// What a user, group, role, token or socket may do after the request.
+    /// Resulting permissions of the user, group, role, token or socket that the request changed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub detail: String,
     /// Method and path.
     pub request: String,
-    /// How it ended.
+    /// Outcome of the request.
     pub outcome: Outcome,
-    /// The status of the answer.
+    /// HTTP response status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<u16>,
 }
 
-/// The answer of `GET /gantry/audit`.
+/// Response of `GET /gantry/audit`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AuditPage {
-    /// The newest lines that fit, the oldest of them first.
+    /// The most recent matching entries, in chronological order.
     pub lines: Vec<AuditEntry>,
-    /// A sentence for each node whose lines are missing.
+    /// One message for each node whose entries are missing.
     pub warnings: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! An edit: a change of records that happens as a whole, or not at all. The leader checks it against all other records.
+//! Atomic edits to RBAC records. The leader validates each edit against all other records.
 
 use crate::record::{
     self, Entry, Group, Password, Provider, ROOT, Record, RecordType, Role, Socket, Token, User,
@@ -9,44 +9,45 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The most sessions of one user. The oldest one makes room.
+/// Maximum number of sessions per user. The oldest session is evicted at the limit.
 const MAX_SESSIONS_PER_USER: usize = 50;
-/// The most other tokens of one user, and the most sockets.
+/// Maximum number of non-session tokens and sockets per user.
 const MAX_CREDENTIALS_PER_USER: usize = 200;
-/// The longest description, in bytes.
+/// Maximum description length, in bytes.
 const MAX_DESCRIPTION_LEN: usize = 200;
 
 /// One step of an edit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// Adds a record whose name is free.
+    /// Adds a record, which must not exist yet.
     Create(Record),
     /// Replaces a record that still has this version.
     Replace(Record, u64),
-    /// Adds or replaces a record. A password ends the sessions of its user.
+    /// Adds or replaces a record. Setting a password revokes the user's sessions.
     Set(Record),
-    /// Removes the record with this key. A user takes its password, tokens and sockets along, and a provider its users.
+    /// Removes the record with this key. Removal cascades from a user to their password, tokens and sockets,
+    /// and from a provider to its users.
     Remove(String),
-    /// Changes nothing, but refuses the edit unless the record with this key still has this version.
+    /// Requires the record with this key to still have this version, without changing it.
     Rely(String, u64),
-    /// Lets the other steps remove the last user. Then whoever reaches the API is root again.
+    /// Allows the edit to remove the last user, after which every API client is treated as root.
     Reopen,
 }
 
-/// Why an edit is refused.
+/// The error returned when an edit is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EditError {
-    /// A record is wrong, or the result would be.
+    /// A record or the resulting policy is invalid.
     #[error(transparent)]
     Invalid(#[from] InvalidEdit),
     /// No record has this key.
     #[error("no such {}", .0.replacen('/', ": ", 1))]
     Missing(String),
-    /// A record has this key.
-    #[error("the {} exists already", display_key(.0))]
+    /// A record with this key already exists.
+    #[error("{} already exists", display_key(.0))]
     Exists(String),
-    /// The record with this key has another version.
-    #[error("somebody else has changed the {} meanwhile: try again", display_key(.0))]
+    /// The record with this key was modified concurrently.
+    #[error("{} was modified concurrently; try again", display_key(.0))]
     Changed(String),
 }
 
@@ -61,70 +62,71 @@ pub enum InvalidEdit {
     Record {
         /// The key of the record.
         key: String,
-        /// What is wrong with it.
+        /// The reason the record was rejected.
         reason: InvalidRecord,
     },
     /// This user has the maximum number of tokens and sockets.
-    #[error("{0} has {MAX_CREDENTIALS_PER_USER} tokens and sockets: remove some first")]
+    #[error("{0} has reached the limit of {MAX_CREDENTIALS_PER_USER} tokens and sockets; remove some first")]
     TooManyCredentials(String),
     /// A role would be removed while a record refers to it.
-    #[error("the {} still has the role {role}", display_key(key))]
+    #[error("cannot remove role {role}: it is still granted to {}", display_key(key))]
     RoleInUse {
         /// The key of the record.
         key: String,
         /// The name of the role.
         role: String,
     },
-    /// A word in a grant is neither a role nor a verb.
-    #[error("{name} is no role ({}) and no verb ({})", roles.join(", "), verbs())]
+    /// A term in a grant is neither a role nor a verb.
+    #[error("{name} is neither a role ({}) nor a verb ({})", roles.join(", "), verbs())]
     UnknownRole {
-        /// The word.
+        /// The unknown term.
         name: String,
-        /// The first of the roles that exist.
+        /// Names of up to 20 existing roles.
         roles: Vec<String>,
     },
     /// No group has this name.
     #[error("no such group: {0}")]
     UnknownGroup(String),
     /// This user is the last administrator, and other users or providers remain.
-    #[error("{0} is the last administrator: make another one first")]
+    #[error("{0} is the last administrator; create another one first")]
     LastAdministrator(String),
     /// This administrator is the last user, and the edit has no [`Step::Reopen`].
     #[error(
-        "{0} is the last administrator, and without users whoever reaches the API is root. If you want that, use --force"
+        "{0} is the last administrator; without users, anyone who can reach the API has root access; use \
+         --force to proceed"
     )]
     LastUser(String),
     /// The cluster would have users or providers, but no administrator.
-    #[error("the cluster needs an administrator first: gantry user create NAME --grant administrator")]
+    #[error("the cluster needs an administrator first; run `gantry user create NAME --grant administrator`")]
     NoAdministrator,
 }
 
-/// Why a record is invalid.
+/// The error returned for an invalid record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidRecord {
     /// A user is named [`ROOT`].
-    #[error("that is the name of the nodes' own root")]
+    #[error("the name is reserved for the nodes' root account")]
     Root,
     /// A role has the name of a built-in role.
-    #[error("it is built in")]
+    #[error("the name is reserved for a built-in role")]
     BuiltInRole,
     /// A role has the name of a verb.
-    #[error("that is the name of a verb")]
+    #[error("the name is reserved for a verb")]
     VerbAsRole,
     /// A role grants other roles.
-    #[error("its grants have verbs, and no roles. The verbs are {}", verbs())]
+    #[error("a role cannot grant other roles, only the verbs {}", verbs())]
     NestedRole,
     /// The description is too long or has control characters.
-    #[error("its description must be one line of at most {MAX_DESCRIPTION_LEN} bytes")]
+    #[error("the description must be one line of at most {MAX_DESCRIPTION_LEN} bytes")]
     Description,
-    /// A claim of a group names no provider.
-    #[error("a claim has the form PROVIDER:GROUP")]
+    /// A group claim does not name a provider.
+    #[error("a claim must have the form PROVIDER:GROUP")]
     Claim,
     /// A socket has no grants.
-    #[error("it needs a grant, such as --only read")]
+    #[error("at least one grant is required, such as --only read")]
     NoGrants,
     /// A token or a socket has too many grants.
-    #[error("it has more than {MAX_CREDENTIALS_PER_USER} grants: make a role of them")]
+    #[error("at most {MAX_CREDENTIALS_PER_USER} grants are allowed; combine them into a role")]
     TooManyGrants,
 }
 
@@ -132,18 +134,24 @@ fn display_key(key: &str) -> String {
     key.replacen('/', " ", 1)
 }
 
-/// What the store has to do for an edit.
+/// The store writes that implement an edit.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// New and changed entries. The store gives them their versions.
+    /// New and changed entries. The store assigns their versions.
     pub put: Vec<Entry>,
-    /// The keys of the entries that go, also those of expired tokens.
+    /// Keys of the entries to remove, including expired tokens.
     pub remove: Vec<String>,
 }
 
 type Entries = BTreeMap<String, Arc<Entry>>;
 
-/// Works an edit out.
+/// Validates `steps` against the policy `before` and returns the resulting store writes.
+///
+/// # Errors
+///
+/// Fails if a record is invalid, missing, already exists or has an unexpected version. Also fails if the
+/// result would exceed a user's credential limit, refer to an unknown role or group, or lack an
+/// administrator.
 pub fn apply(before: &Policy, steps: &[Step], now: Timestamp) -> Result<Outcome, EditError> {
     let mut entries = before.entries().clone();
     for step in steps {
@@ -190,7 +198,7 @@ fn take(entries: &mut Entries, step: &Step, now: Timestamp) -> Result<(), EditEr
     Ok(())
 }
 
-/// The user without whom a record has no meaning.
+/// Returns the user who owns a password, token or socket record.
 fn owner(record: &Record) -> Option<&str> {
     match record {
         Record::Password(Password { name: user, .. }) | Record::Token(Token { user, .. }) => Some(user),
@@ -199,7 +207,8 @@ fn owner(record: &Record) -> Option<&str> {
     }
 }
 
-/// Ends the sessions that a new record displaces, and refuses too many tokens and sockets. Every node holds them all.
+/// Revokes the sessions that a new record displaces, and enforces the limit on tokens and sockets. The limits
+/// exist because every node holds all of these records.
 fn enforce_limits(entries: &mut Entries, new: &Record, now: Timestamp) -> Result<(), EditError> {
     let Some(user) = owner(new) else { return Ok(()) };
     let key = new.key();
@@ -232,7 +241,12 @@ fn drop_orphans(entries: &mut Entries, now: Timestamp) {
     entries.retain(|_, entry| Token::from_record(&entry.record).is_none_or(|token| token.expires_at > now));
 }
 
-/// Checks one record by itself.
+/// Validates a record independently of all others.
+///
+/// # Errors
+///
+/// Returns [`InvalidEdit::Name`] for a malformed name, or [`InvalidEdit::Record`] for a reserved name or an
+/// invalid description, claim or grant list.
 pub fn check(record: &Record) -> Result<(), InvalidEdit> {
     let key = record.key();
     let (noun, name) = key.split_once('/').unwrap_or_default();
@@ -272,7 +286,8 @@ fn verbs() -> String {
     Verb::ALL.iter().map(|verb| verb.as_str()).chain([grant::ALL]).collect::<Vec<_>>().join(", ")
 }
 
-/// A misspelt verb reads as a role, so it is found here.
+/// Checks that all referenced roles and groups exist. This also catches misspelled verbs, which parse as role
+/// names.
 fn check_references(before: &Policy, policy: &Policy) -> Result<(), InvalidEdit> {
     let built_in = role::built_in();
     let is_role =
@@ -296,7 +311,8 @@ fn check_references(before: &Policy, policy: &Policy) -> Result<(), InvalidEdit>
     Ok(())
 }
 
-/// A provider may be down, or change its mind. So its users do not count.
+/// Checks that a local administrator remains. Provider users do not count, because a provider may be
+/// unavailable or change its claims.
 fn check_administrator(before: &Policy, after: &Policy, steps: &[Step]) -> Result<(), InvalidEdit> {
     let own = |policy: &Policy| {
         policy.administrators().find(|user| user.origin.is_none()).map(|user| user.name.clone())

@@ -1,4 +1,4 @@
-//! A grant: one line that gives rights, such as `deployer,label=team=a` or `use,kind=host-mount,name=/srv/shop`.
+//! Grants: one-line permission rules such as `deployer,label=team=a` or `use,kind=host-mount,name=/srv/shop`.
 
 use crate::Labels;
 use crate::name::{InvalidName, NameSyntax};
@@ -9,29 +9,31 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-/// The word for all verbs.
+/// Keyword that grants all verbs.
 pub(crate) const ALL: &str = "all";
-/// The longest grant, in bytes.
+/// Maximum length of a grant, in bytes.
 const MAX_GRANT_LEN: usize = 2048;
 
-/// Gives verbs and roles. They hold for a thing that has one of the kinds, one of the names, and all of the labels.
+/// A set of verbs and roles, granted on objects that match any of the kinds, any of the names, and all of the
+/// labels.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String")]
 pub struct Grant {
-    /// Names of roles.
+    /// Names of the granted roles.
     pub roles: BTreeSet<String>,
-    /// Verbs.
+    /// Directly granted verbs.
     pub verbs: BTreeSet<Verb>,
-    /// Without any, the verbs are about what teams have, and the roles about all that they name.
+    /// Kinds to match. If empty, verbs apply to workload kinds, and roles apply to every kind that they
+    /// cover.
     pub kinds: BTreeSet<Kind>,
-    /// Whole names, or beginnings with a `*` after them. Without any, all names.
+    /// Exact names, or prefixes followed by `*`. Empty matches all names.
     pub names: BTreeSet<String>,
-    /// Labels.
+    /// Labels that an object must have.
     pub labels: Labels,
 }
 
-/// A text that is no grant.
+/// The error returned when a grant cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid grant {text:?}: {reason}")]
 pub struct InvalidGrant {
@@ -41,28 +43,29 @@ pub struct InvalidGrant {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum Problem {
-    #[error("it has more than {MAX_GRANT_LEN} bytes")]
+    #[error("must not exceed {MAX_GRANT_LEN} bytes")]
     TooLong,
-    #[error("it has a control character")]
+    #[error("must not contain control characters")]
     ControlCharacter,
     #[error(transparent)]
     Role(#[from] InvalidName),
     #[error(transparent)]
     Kind(#[from] UnknownTerm),
-    #[error("{0:?} needs a whole name, or a beginning with one * after it")]
+    #[error("{0:?} must specify an exact name, or a prefix followed by a single *")]
     NamePattern(String),
-    #[error("{0:?} needs the form label=KEY=VALUE")]
+    #[error("{0:?} must have the form label=KEY=VALUE")]
     Label(String),
-    #[error("nothing has two values for the label {0}: give two grants")]
+    #[error("label {0} has conflicting values; use two separate grants")]
     ConflictingLabel(String),
-    #[error("{0}= is unknown: expected kind=, label= or name=")]
+    #[error("unknown key {0}=: expected kind=, label= or name=")]
     UnknownKey(String),
-    #[error("it gives nothing: begin with a verb such as read, or a role such as viewer")]
+    #[error("expected a verb such as read, or a role such as viewer")]
     Empty,
-    #[error("the verbs for {kind} are {}", verbs_of(*kind))]
+    #[error("the valid verbs for {kind} are {}", verbs_of(*kind))]
     NoVerbFor { kind: Kind },
     #[error(
-        "a path must begin with /, and must be whole, because a link in a folder below it could lead anywhere"
+        "a host path must be absolute and cannot use wildcards, because a symlink below it could point \
+         anywhere"
     )]
     HostPath,
 }
@@ -122,7 +125,7 @@ impl Grant {
         Ok(())
     }
 
-    /// Names are compared as they are written.
+    /// Normalizes capability names and host paths, because names are matched literally.
     fn in_usual_spelling(self) -> Self {
         let usual = |name: &String| match Vec::from_iter(&self.kinds)[..] {
             [Kind::Capability] => name.to_ascii_uppercase().trim_start_matches("CAP_").to_owned(),
@@ -197,15 +200,15 @@ mod tests {
     #[test]
     fn a_grant_that_would_not_do_what_it_says_is_refused() {
         for (text, reason) in [
-            ("", "invalid name"),
-            ("label=team=a", "gives nothing"),
+            ("", "invalid role name"),
+            ("label=team=a", "expected a verb"),
             ("read,label=team", "KEY=VALUE"),
-            ("read,label=team=a,label=team=b", "two grants"),
-            ("read,team=a", "team= is unknown"),
-            ("read,kind=pod", "is no kind"),
-            ("read,name=*-db", "one * after it"),
-            ("read,kind=privileged", "the verbs for privileged are use"),
-            ("use,kind=host-mount,name=/srv/*", "must be whole"),
+            ("read,label=team=a,label=team=b", "two separate grants"),
+            ("read,team=a", "unknown key team="),
+            ("read,kind=pod", "unknown kind"),
+            ("read,name=*-db", "followed by a single *"),
+            ("read,kind=privileged", "the valid verbs for privileged are use"),
+            ("use,kind=host-mount,name=/srv/*", "cannot use wildcards"),
         ] {
             let error = text.parse::<Grant>().unwrap_err().to_string();
             assert!(error.contains(reason), "{text}: {error}");

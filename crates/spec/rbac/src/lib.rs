@@ -1,21 +1,36 @@
-//! Who may do what (docs/rights.md). Pure: times, ids and hashes are arguments.
+//! Role-based access control (docs/rights.md).
 //!
-//! | module | its noun |
+//! A [`Grant`] allows [`Verb`]s on objects selected by [`Kind`], name and labels. A [`Policy`] compiles the
+//! stored records and resolves an [`Identity`] to [`Permissions`], which allow or deny each [`Operation`].
+//!
+//! Grants are purely additive: their order is irrelevant, and adding one never removes a permission. The
+//! crate performs no I/O. Times, IDs and hashes are passed as arguments.
+//!
+//! | Module | Contents |
 //! |---|---|
-//! | [`terms`] | verbs, and kinds of things |
-//! | `name` | the syntax of names |
-//! | [`grant`] | one line that gives rights: `deployer,label=team=a` |
-//! | [`role`] | the roles that always exist, and their table |
-//! | [`record`] | what the cluster's store holds: users, groups, roles, tokens, sockets, providers |
-//! | [`edit`] | a change of records, and what it must not break |
-//! | [`policy`] | all records, made ready for decisions |
-//! | [`operation`] | what a client wants to do |
-//! | [`permissions`] | what one client may do |
-//! | [`throttle`] | slows guesses down |
-//! | [`audit`] | one line of the audit log |
-//! | [`api`] | the other bodies of the API |
+//! | [`terms`] | Verbs and object kinds |
+//! | [`grant`] | Grant syntax, such as `deployer,label=team=a` |
+//! | [`role`] | Built-in roles and their permission table |
+//! | [`record`] | Stored users, groups, roles, tokens, sockets and providers |
+//! | [`edit`] | Atomic changes to records, and their invariants |
+//! | [`policy`] | Records compiled for authorization |
+//! | [`operation`] | Operations to authorize |
+//! | [`permissions`] | A client's effective permissions |
+//! | [`throttle`] | Rate limiting of failed logins |
+//! | [`audit`] | Audit log entries |
+//! | [`api`] | Other request and response bodies |
 //!
-//! Grants only allow. So their order has no meaning, and one more grant never takes anything away.
+//! # Examples
+//!
+//! ```
+//! use gantry_rbac::{Grant, Kind, Verb};
+//!
+//! let grant: Grant = "read,logs,kind=service,label=team=shop".parse()?;
+//! assert!(grant.verbs.contains(&Verb::Logs));
+//! assert!(grant.kinds.contains(&Kind::Service));
+//! assert_eq!(grant.labels["team"], "shop");
+//! # Ok::<(), gantry_rbac::grant::InvalidGrant>(())
+//! ```
 
 pub mod api;
 pub mod audit;
@@ -38,5 +53,5 @@ pub use permissions::Permissions;
 pub use policy::{Identity, Policy};
 pub use terms::{Kind, Verb};
 
-/// The labels of a thing.
+/// An object's labels.
 pub type Labels = std::collections::BTreeMap<String, String>;

@@ -1,9 +1,10 @@
-//! The syntax of the names of records.
+//! Validation of record names.
 
 /// The name of a record is too long or has invalid characters.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "invalid name {name:?} of a {noun}: expected up to {longest} letters, digits and {more:?}, a letter or digit first"
+    "invalid {noun} name {name:?}: expected up to {longest} letters, digits or characters from {more:?}, \
+     starting with a letter or digit"
 )]
 pub struct InvalidName {
     noun: String,

@@ -3,39 +3,41 @@
 use crate::{Kind, Labels, Verb};
 use std::fmt;
 
-/// For things without labels.
+/// An empty label set, for objects without labels.
 pub static NO_LABELS: Labels = Labels::new();
 
-/// Something that a client wants to do.
+/// An operation to authorize.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Operation<'a> {
-    /// What.
+    /// Requested action.
     pub verb: Verb,
-    /// With which kind of thing.
+    /// Kind of the target object.
     pub kind: Kind,
-    /// The thing's name. An empty one meets no `name=`.
+    /// Name of the target object. An empty name matches no `name=` term.
     pub name: &'a str,
-    /// The thing's labels.
+    /// Labels of the target object.
     pub labels: &'a Labels,
 }
 
 impl<'a> Operation<'a> {
-    /// An act on one thing.
+    /// Creates an operation on a single object.
     pub fn new(verb: Verb, kind: Kind, name: &'a str, labels: &'a Labels) -> Self {
         Self { verb, kind, name, labels }
     }
 
-    /// An act on a thing without labels.
+    /// Creates an operation on an object without labels.
     pub fn named(verb: Verb, kind: Kind, name: &'a str) -> Self {
         Self::new(verb, kind, name, &NO_LABELS)
     }
 
-    /// An act on all things of a kind. Only a grant without names and labels allows it.
+    /// Creates an operation on all objects of a kind. Only a grant without name or label restrictions allows
+    /// it.
     pub fn on_all(verb: Verb, kind: Kind) -> Self {
         Self::named(verb, kind, "")
     }
 
-    /// A node has one store of images for all teams. Everybody may run one that no label gives to another team.
+    /// Returns whether this reads or uses a specific image. All teams share a node's image store, so any team
+    /// may run an image unless a label assigns it to another.
     pub(crate) fn is_shared(&self) -> bool {
         self.kind == Kind::Image && matches!(self.verb, Verb::Read | Verb::Use) && !self.name.is_empty()
     }
@@ -45,7 +47,7 @@ impl<'a> Operation<'a> {
     }
 }
 
-/// The narrowest grant that allows the act.
+/// Formats the narrowest grant that allows the operation.
 impl fmt::Display for Operation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{},kind={}", self.verb, self.kind)?;

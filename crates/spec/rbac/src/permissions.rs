@@ -6,15 +6,15 @@ use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What one client may do. Clones are cheap.
+/// A client's effective permissions. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
 pub struct Permissions {
-    /// The user whose rights these are; `None` for root, and for a socket that root has made.
+    /// The authenticated user, or `None` for root and for sockets created by root.
     pub user: Option<Arc<str>>,
-    /// When they end.
+    /// Expiration time, if the client uses a token or session.
     pub until: Option<Timestamp>,
     pub(crate) of_user: Option<Arc<Rules>>,
-    /// What a token or a socket leaves of them.
+    /// Scope of the token or socket, which further restricts the user's rules.
     pub(crate) scope: Option<Arc<Rules>>,
 }
 
@@ -23,32 +23,33 @@ impl Permissions {
         self.of_user.iter().chain(&self.scope).map(Arc::as_ref)
     }
 
-    /// Whether no grant limits them.
+    /// Returns whether these are root's unrestricted permissions.
     pub fn are_roots(&self) -> bool {
         self.layers().next().is_none()
     }
 
-    /// Whether a token or a socket has fewer rights than its user.
+    /// Returns whether a token or socket scope restricts the permissions.
     pub fn are_narrowed(&self) -> bool {
         self.scope.is_some()
     }
 
-    /// The decision.
+    /// Returns whether `operation` is allowed.
     pub fn allow(&self, operation: &Operation<'_>) -> bool {
         self.layers().all(|rules| rules.allows(operation))
     }
 
-    /// Whether it is the token or the socket that does not allow an act.
+    /// Returns whether the token or socket scope denies `operation`.
     pub fn scope_refuses(&self, operation: &Operation<'_>) -> bool {
         self.scope.as_ref().is_some_and(|scope| !scope.allows(operation))
     }
 
-    /// Whether they have a verb for a kind at all, perhaps only for some names and labels.
+    /// Returns whether `verb` is granted on `kind`, ignoring name and label restrictions.
     pub fn reach(&self, verb: Verb, kind: Kind) -> bool {
         self.layers().all(|rules| rules.reaches(verb, kind))
     }
 
-    /// The labels with which a new thing is allowed: its own, and if need be those that the first fitting grant asks for.
+    /// Returns the labels under which a new object would be allowed: its own, plus any that the first
+    /// matching grant requires. Returns `None` if no added labels would allow it.
     pub fn complete(&self, operation: &Operation<'_>) -> Option<Labels> {
         if self.allow(operation) {
             return Some(operation.labels.clone());
@@ -64,14 +65,15 @@ impl Permissions {
         })
     }
 
-    /// Whether a grant names this label, in each part that is limited to some things at all.
+    /// Returns whether the user's grants and the scope each either mention the label `key=value` or allow the
+    /// verb on all objects of the kind.
     pub fn mention(&self, operation: &Operation<'_>, key: &str, value: &str) -> bool {
         self.layers().all(|rules| {
             rules.allows(&Operation::on_all(operation.verb, operation.kind)) || rules.mentions(key, value)
         })
     }
 
-    /// The keys of the labels on which these rights depend.
+    /// Returns the label keys on which these permissions depend.
     pub fn deciding_keys(&self) -> BTreeSet<&str> {
         self.layers().flat_map(|rules| &rules.keys).map(String::as_str).collect()
     }

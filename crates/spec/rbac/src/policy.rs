@@ -1,4 +1,4 @@
-//! The policy: all records, made ready for decisions.
+//! RBAC records compiled for fast authorization.
 
 use crate::record::{Entry, Group, Record, RecordType, Role, Socket, Token, User};
 use crate::rules::Rules;
@@ -8,53 +8,53 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// Who a client has shown to be. What that allows is looked up for each request.
+/// An authenticated client identity. Its permissions are resolved for each request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Identity {
-    /// Root on a node, or anybody who reaches the API of a cluster without users.
+    /// Root on a node, or any API client of a cluster that has no users.
     Root,
-    /// A user, by its name.
+    /// A user, identified by name.
     User(String),
-    /// The bearer of a token, by the token's id.
+    /// A token bearer, identified by token ID.
     Token(String),
-    /// A client of a scoped socket, by the socket's name.
+    /// A client of a scoped socket, identified by socket name.
     Socket(String),
 }
 
-/// Why an identity has no rights at all.
+/// The error returned when an identity is not valid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuthnError {
     /// The user does not exist.
-    #[error("the cluster has no user {0}")]
+    #[error("user {0} does not exist in the cluster")]
     NoUser(String),
     /// The user is disabled.
-    #[error("the user {0} is disabled")]
+    #[error("user {0} is disabled")]
     Disabled(String),
     /// The token does not exist.
-    #[error("the token or session is unknown: it is wrong, has expired or was ended")]
+    #[error("the token or session is unknown: it is invalid, has expired or was revoked")]
     NoToken,
-    /// The token's time is over.
-    #[error("the token or session has expired at {0:.0}")]
+    /// The token has expired.
+    #[error("the token or session has expired (valid until {0:.0})")]
     Expired(Timestamp),
     /// The socket does not exist.
-    #[error("the socket {0} was removed")]
+    #[error("socket {0} was removed")]
     NoSocket(String),
 }
 
-/// All records of one moment.
+/// A compiled snapshot of all RBAC records.
 #[derive(Debug, Default)]
 pub struct Policy {
     entries: BTreeMap<String, Arc<Entry>>,
-    /// For users, and for the tokens and sockets that have grants, by the record's key.
+    /// Compiled rules of users, scoped tokens and sockets, by record key.
     rules: HashMap<String, Arc<Rules>>,
-    /// The groups that a claim leads to.
+    /// Group names, keyed by the claim that confers membership.
     claimed: HashMap<String, Vec<String>>,
     has_users: bool,
     keys: BTreeSet<String>,
 }
 
 impl Policy {
-    /// Takes time in proportion to the number of grants.
+    /// Compiles a policy, in time linear in the number of grants.
     pub fn new(entries: impl IntoIterator<Item = Arc<Entry>>) -> Self {
         let entries = entries.into_iter().map(|entry| (entry.key.clone(), entry)).collect();
         let mut policy = Self { entries, ..Self::default() };
@@ -89,40 +89,40 @@ impl Policy {
         Self { has_users, keys, ..policy }
     }
 
-    /// The keys of the labels on which anybody's rights depend.
+    /// Returns the label keys used by any grant.
     pub fn deciding_keys(&self) -> &BTreeSet<String> {
         &self.keys
     }
 
-    /// Whether the cluster has users. Until then, whoever reaches its API is root.
+    /// Returns whether the cluster has users. Without users, every API client is treated as root.
     pub fn has_users(&self) -> bool {
         self.has_users
     }
 
-    /// All entries by key.
+    /// Returns all entries by key.
     pub fn entries(&self) -> &BTreeMap<String, Arc<Entry>> {
         &self.entries
     }
 
-    /// The records of one sort, by name.
+    /// Iterates over the records of type `S`, in name order.
     pub fn all<'p, S: RecordType + 'p>(&'p self) -> impl Iterator<Item = (&'p Entry, &'p S)> {
         let following = self.entries.range(S::key("")..).map(|(_, entry)| entry.as_ref());
         following.map_while(|entry| Some((entry, S::from_record(&entry.record)?)))
     }
 
-    /// One record with its entry.
+    /// Looks up a record and its store entry by name.
     pub fn entry<S: RecordType>(&self, name: &str) -> Option<(&Entry, &S)> {
         self.entries
             .get(&S::key(name))
             .and_then(|entry| Some((entry.as_ref(), S::from_record(&entry.record)?)))
     }
 
-    /// One record.
+    /// Looks up a record by name.
     pub fn get<S: RecordType>(&self, name: &str) -> Option<&S> {
         self.entry(name).map(|(_, one)| one)
     }
 
-    /// The names of a user's groups, also those that its provider gives it.
+    /// Returns the names of a user's groups, including those derived from provider claims.
     pub fn groups_of<'p>(&'p self, user: &'p User) -> impl Iterator<Item = &'p String> {
         let claims = user
             .origin
@@ -131,7 +131,11 @@ impl Policy {
         user.groups.iter().chain(claims.filter_map(|claim| self.claimed.get(&claim)).flatten())
     }
 
-    /// What somebody may do now.
+    /// Resolves an identity's permissions at time `now`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the user, token or socket does not exist, the user is disabled, or the token has expired.
     pub fn permissions(&self, identity: &Identity, now: Timestamp) -> Result<Permissions, AuthnError> {
         match identity {
             Identity::Root => Ok(Permissions::default()),
@@ -166,7 +170,7 @@ impl Policy {
         Ok(Permissions { user: Some(name.into()), of_user, ..Permissions::default() })
     }
 
-    /// The users who can give any right.
+    /// Returns the users who can grant any permission.
     pub fn administrators(&self) -> impl Iterator<Item = &User> {
         let can_give = |rights: Permissions| {
             [Verb::Read, Verb::Update]

@@ -1,4 +1,4 @@
-//! Records: what the cluster's store holds about people and rights.
+//! The user and access control records in the cluster store.
 
 use crate::Grant;
 use crate::name::{InvalidName, NameSyntax};
@@ -9,45 +9,46 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// The name of whoever is root on a node.
+/// Reserved name of a node's root account.
 pub const ROOT: &str = "root";
 
-/// A person or a program that logs in.
+/// A user or service account.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct User {
-    /// Also the common name of its client certificates, and the name of its accounts on the nodes.
+    /// Username. It is also the common name of the user's client certificates and the name of the user's
+    /// accounts on the nodes.
     pub name: String,
-    /// Its own grants.
+    /// Grants assigned directly to the user.
     pub grants: Vec<Grant>,
-    /// The groups whose grants it has, too.
+    /// Groups whose grants the user inherits.
     pub groups: BTreeSet<String>,
-    /// Whether it has no rights for now.
+    /// Whether the account is disabled.
     pub disabled: bool,
-    /// Who vouches for it, if it logs in by OpenID Connect.
+    /// External identity, if the user logs in through OpenID Connect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<Origin>,
 }
 
-/// What a provider said about a user at the last log-in.
+/// A user's identity as reported by an OpenID Connect provider at the last login.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Origin {
-    /// The provider's name here.
+    /// Provider name in Gantry.
     pub provider: String,
-    /// The claim `sub`, which never changes.
+    /// The immutable `sub` claim.
     pub subject: String,
-    /// The user's groups there.
+    /// The user's groups at the provider.
     pub claims: BTreeSet<String>,
 }
 
-/// The password of a user. Only managers have it.
+/// A user's password hash. It is stored only on managers.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Password {
     /// The user's name.
     pub name: String,
-    /// Argon2id, as a PHC string.
+    /// Argon2id hash in PHC string format.
     pub hash: String,
 }
 
@@ -57,86 +58,87 @@ impl fmt::Debug for Password {
     }
 }
 
-/// Grants for several users.
+/// A group of users who share grants.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Group {
-    /// Its name.
+    /// Group name.
     pub name: String,
-    /// What its members may do.
+    /// Grants inherited by all members.
     pub grants: Vec<Grant>,
-    /// `PROVIDER:GROUP`: whoever is in that group at that provider is a member, too.
+    /// Provider groups, as `PROVIDER:GROUP`, whose users are also members.
     pub claims: BTreeSet<String>,
 }
 
-/// Grants under a name.
+/// A named set of grants.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Role {
-    /// Its name.
+    /// Role name.
     pub name: String,
-    /// What it is for.
+    /// Purpose of the role.
     pub description: String,
-    /// They have verbs, and no roles.
+    /// The role's grants. They may contain verbs but not other roles.
     pub grants: Vec<Grant>,
 }
 
-/// A secret text with which a user needs no password, until a time.
+/// An expiring bearer token or login session.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Token {
-    /// The part of the text that is not secret.
+    /// Token ID, which is the public part of the token string.
     #[serde(rename = "ID")]
     pub name: String,
-    /// Whose it is.
+    /// User who owns the token.
     pub user: String,
-    /// SHA-256 of the text. The API never shows it.
+    /// SHA-256 hash of the token string. Never returned by the API.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub hash: String,
-    /// Its end.
+    /// Expiration time.
     #[schemars(with = "gantry_model::time::Time")]
     pub expires_at: Timestamp,
-    /// Whether a log-in has made it.
+    /// Whether this is a session created by a login.
     pub session: bool,
-    /// What it is for, or from where its user has logged in.
+    /// Purpose of the token, or the origin of the login for a session.
     pub description: String,
-    /// If there are any, it has only those of its user's rights that these give, too.
+    /// Token scope. If not empty, the token is limited to the intersection of these grants and the user's
+    /// permissions.
     pub only: Vec<Grant>,
 }
 
-/// A socket of the API on each node, whose clients have few rights.
+/// A scoped API socket, available on every node, whose clients have restricted permissions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Socket {
-    /// Its name, and that of its folder.
+    /// Name of the socket and of its directory.
     pub name: String,
-    /// What its clients may do.
+    /// Grants given to the socket's clients.
     pub only: Vec<Grant>,
-    /// The user whose rights it never exceeds; empty if root has made it.
+    /// User whose permissions also limit the socket; empty if root created it.
     pub user: String,
 }
 
-/// A provider of OpenID Connect.
+/// An OpenID Connect provider.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Provider {
-    /// Its name here.
+    /// Provider name in Gantry.
     pub name: String,
-    /// The URL below which `/.well-known/openid-configuration` is.
+    /// Issuer URL, under which `/.well-known/openid-configuration` is served.
     pub issuer: String,
-    /// Gantry's name there.
+    /// OAuth client ID.
     #[serde(rename = "ClientID")]
     pub client_id: String,
-    /// Gantry's secret there; empty for a public client. Only managers have it, and the API never shows it.
+    /// OAuth client secret; empty for a public client. Stored only on managers and never returned by the API.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub client_secret: String,
-    /// The scopes to ask for beside `openid`.
+    /// Scopes to request in addition to `openid`.
     pub scopes: Vec<String>,
-    /// The claim with the user's name.
+    /// Claim that holds the username.
     pub name_claim: String,
-    /// The claim with the user's groups.
+    /// Claim that holds the user's groups.
     pub groups_claim: String,
-    /// The certificates that its TLS is checked with, as PEM; empty means those of the host.
+    /// PEM-encoded CA certificates for verifying the provider. If empty, the host's trust store is used.
     #[serde(rename = "CACertificate")]
     pub ca_certificate: String,
 }
@@ -147,18 +149,18 @@ impl fmt::Debug for Provider {
     }
 }
 
-/// One sort of record.
+/// A type of RBAC record.
 pub trait RecordType: Clone + Into<Record> {
-    /// What people call it.
+    /// Type name used in keys and messages.
     const NOUN: &'static str;
 
-    /// The record, if it is of this sort.
+    /// Returns the inner value if `record` is of this type.
     fn from_record(record: &Record) -> Option<&Self>;
 
-    /// Its name.
+    /// Returns the record's name.
     fn name(&self) -> &str;
 
-    /// The key of the record with this name.
+    /// Returns the store key of the record named `name`.
     fn key(name: &str) -> String {
         format!("{}/{name}", Self::NOUN)
     }
@@ -166,14 +168,14 @@ pub trait RecordType: Clone + Into<Record> {
 
 macro_rules! record_types {
     ($($sort:ident = $noun:literal,)+) => {
-        /// A record of any sort.
+        /// An RBAC record of any type.
         #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
         pub enum Record {
             $(#[doc = concat!("A ", $noun, ".")] $sort($sort),)+
         }
 
         impl Record {
-            /// `user/alice`: unique among all records.
+            /// Returns the record's unique key, such as `user/alice`.
             pub fn key(&self) -> String {
                 match self { $(Self::$sort(one) => $sort::key(&one.name),)+ }
             }
@@ -210,12 +212,13 @@ record_types! {
 }
 
 impl Record {
-    /// Whether workers get it. They decide about requests, but let nobody log in.
+    /// Returns whether the record is replicated to workers, which authorize requests but do not handle
+    /// logins.
     pub fn is_for_workers(&self) -> bool {
         !matches!(self, Self::Password(_) | Self::Provider(_))
     }
 
-    /// What it gives, in one line without secrets.
+    /// Returns a one-line summary of the access that the record confers, without secrets.
     pub fn summary(&self) -> String {
         let mut words: Vec<String> = self.grants().iter().map(ToString::to_string).collect();
         match self {
@@ -230,7 +233,7 @@ impl Record {
         words.join(" ")
     }
 
-    /// Its grants.
+    /// Returns the record's grants.
     pub fn grants(&self) -> &[Grant] {
         match self {
             Self::User(User { grants, .. })
@@ -246,13 +249,13 @@ impl Record {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Entry {
-    /// [`Record::key`].
+    /// Unique key, as returned by [`Record::key`].
     pub key: String,
-    /// The index of the store at which it was written.
+    /// Store index of the last write.
     pub version: u64,
-    /// When it was first written.
+    /// Creation time.
     pub created_at: Timestamp,
-    /// The record.
+    /// The stored record.
     pub record: Record,
 }
 
@@ -264,11 +267,17 @@ impl Keyed for Entry {
     }
 }
 
-/// Checks a name. It becomes a part of paths, of grants and of lines in logs.
+/// Validates the name of a record of type `noun`. Names are restricted because they appear in paths, grants
+/// and logs.
+///
+/// # Errors
+///
+/// Fails if the name is too long, does not start with a letter or digit, or contains a character that the
+/// type does not allow.
 pub fn check_name(noun: &str, name: &str) -> Result<(), InvalidName> {
     let syntax = match noun {
         User::NOUN => NameSyntax { longest: 128, more: "._-@+" },
-        // The path of a socket may have 107 bytes.
+        // Unix socket paths are limited to 107 bytes.
         Socket::NOUN => NameSyntax { longest: 32, ..NameSyntax::DEFAULT },
         _ => NameSyntax::DEFAULT,
     };

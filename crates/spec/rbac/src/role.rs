@@ -1,4 +1,4 @@
-//! The roles that always exist, and the table of what they may do.
+//! Built-in roles and their permission table.
 
 use crate::record::Role;
 use crate::rules::{Roles, Rules};
@@ -6,10 +6,10 @@ use crate::{Grant, Kind, Operation, Verb};
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// The role that may do everything.
+/// Name of the role that has all permissions.
 pub const ADMINISTRATOR: &str = "administrator";
 
-/// The built-in roles. Each may do all that the one before may.
+/// Returns the built-in roles. Each includes all permissions of the previous one.
 pub fn built_in() -> [Role; 4] {
     let grant = |verbs: &[Verb], kinds: &[Kind]| Grant {
         verbs: verbs.iter().copied().collect(),
@@ -22,18 +22,18 @@ pub fn built_in() -> [Role; 4] {
         grants: vec![grant],
     };
     [
-        role("viewer", "looks, and reads logs", grant(&[Verb::Read, Verb::Logs], &[])),
+        role("viewer", "view objects and read logs", grant(&[Verb::Read, Verb::Logs], &[])),
         role(
             "operator",
-            "also starts, stops, scales and enters what is there",
+            "view, start, stop, scale and exec into workloads",
             grant(&[Verb::Read, Verb::Logs, Verb::Operate, Verb::Exec], &[]),
         ),
-        role("deployer", "also creates, changes and removes it", grant(Verb::ALL, &[])),
-        role(ADMINISTRATOR, "may do everything, as root", grant(Verb::ALL, Kind::ALL)),
+        role("deployer", "operate, create, update and remove workloads", grant(Verb::ALL, &[])),
+        role(ADMINISTRATOR, "full access, equivalent to root", grant(Verb::ALL, Kind::ALL)),
     ]
 }
 
-/// These roles and the built-in ones, made ready for decisions.
+/// Compiles the given roles and the built-in roles.
 pub(crate) fn compiled<'r>(own: impl IntoIterator<Item = &'r Role>) -> Roles {
     let one = |role: &Role| (role.name.clone(), Arc::new(Rules::from_grants(&role.grants, &Roles::new())));
     let mut roles: Roles = own.into_iter().map(one).collect();
@@ -41,15 +41,15 @@ pub(crate) fn compiled<'r>(own: impl IntoIterator<Item = &'r Role>) -> Roles {
     roles
 }
 
-/// The tables of docs/rights.md: the verbs, and for each kind and verb the first built-in role that has the right.
+/// Renders the Markdown tables in docs/rights.md: the verbs, and the least privileged built-in role for each
+/// kind and verb.
 pub fn table() -> String {
-    let mut text = "| verb | what it allows |\n|---|---|\n".to_owned();
+    let mut text = "| Verb | Allows |\n|---|---|\n".to_owned();
     for verb in Verb::ALL {
         let _infallible = writeln!(text, "| `{verb}` | {} |", verb.meaning());
     }
     let head: String = Verb::ALL.iter().map(|verb| format!(" {verb} |")).collect();
-    let _infallible =
-        writeln!(text, "\n| kind |{head} what it is |\n|{}", "---|".repeat(Verb::ALL.len() + 2));
+    let _infallible = writeln!(text, "\n| Kind |{head} Covers |\n|{}", "---|".repeat(Verb::ALL.len() + 2));
     let (roles, rules) = (built_in(), compiled([]));
     for kind in Kind::ALL {
         let cell = |verb: &Verb| {

@@ -1,4 +1,4 @@
-//! Rules: grants in a form in which a decision looks only at those that may fit.
+//! Compiled grants, indexed so that authorization examines only the rules that could match.
 
 use crate::{Grant, Kind, Labels, Operation, Verb};
 use std::collections::{BTreeSet, HashMap};
@@ -7,7 +7,7 @@ use std::sync::Arc;
 /// The rules of roles, by name.
 pub(crate) type Roles = HashMap<String, Arc<Rules>>;
 
-/// For each kind, a bit for each verb.
+/// A bit set of verbs for each kind.
 #[derive(Debug, Clone, Copy, Default)]
 struct VerbMask([u8; Kind::ALL.len()]);
 
@@ -28,14 +28,15 @@ struct Rule {
     reach: VerbMask,
     names: BTreeSet<String>,
     labels: Labels,
-    /// A role or a group that must allow the act, too.
+    /// Rules of a role or group that must also allow the operation.
     within: Option<Arc<Rules>>,
 }
 
 impl Rule {
     fn fits(&self, operation: &Operation<'_>) -> bool {
         let is = |pattern: &String| match pattern.strip_suffix('*') {
-            // A link below an allowed folder could lead anywhere.
+            // Host paths never match by prefix, because a symlink in an allowed directory could point
+            // anywhere.
             Some(beginning) => operation.kind != Kind::HostMount && operation.name.starts_with(beginning),
             None => pattern == operation.name,
         };
@@ -50,23 +51,24 @@ impl Rule {
     }
 }
 
-/// The rules of one user, group, role, token or socket. An act is allowed if one of them allows it.
+/// The rules of one user, group, role, token or socket. An operation is allowed if any rule allows it.
 #[derive(Debug, Default)]
 pub(crate) struct Rules {
     all: Vec<Rule>,
     reach: VerbMask,
-    /// Each rule is found by its names, or else by one of its labels, or else in `others`.
+    /// Each rule is indexed by its names, or by one label if it has no names. Rules with neither are in
+    /// `others`.
     by_name: HashMap<String, Vec<usize>>,
     by_beginning: HashMap<String, Vec<usize>>,
     lengths: BTreeSet<usize>,
     by_label: HashMap<String, HashMap<String, Vec<usize>>>,
     others: Vec<usize>,
-    /// The keys of all labels that decide anything here.
+    /// Label keys on which any of the rules depend.
     pub keys: BTreeSet<String>,
 }
 
 impl Rules {
-    /// A role that does not exist gives nothing.
+    /// Compiles grants into rules. Unknown roles grant nothing.
     pub fn from_grants(grants: &[Grant], roles: &Roles) -> Self {
         let mut rules = Self::default();
         for grant in grants {
@@ -95,7 +97,7 @@ impl Rules {
         rules
     }
 
-    /// Allows all that a group may do, too.
+    /// Adds all of a group's permissions.
     pub fn join(&mut self, group: &Arc<Rules>) {
         self.add(Rule { reach: group.reach, within: Some(Arc::clone(group)), ..Rule::default() });
     }
@@ -124,12 +126,12 @@ impl Rules {
         self.all.push(rule);
     }
 
-    /// Whether a rule has this verb for this kind, whatever names and labels it asks for.
+    /// Returns whether any rule grants `verb` on `kind`, ignoring name and label restrictions.
     pub fn reaches(&self, verb: Verb, kind: Kind) -> bool {
         self.reach.has(verb, kind)
     }
 
-    /// Whether a rule asks for this label.
+    /// Returns whether any rule requires the label `key=value`.
     pub fn mentions(&self, key: &str, value: &str) -> bool {
         let has = |rule: &Rule| rule.labels.get(key).is_some_and(|own| own == value);
         self.keys.contains(key)
@@ -157,7 +159,8 @@ impl Rules {
                     .any(|(_, by)| by.values().any(any))
     }
 
-    /// The act's labels, and those of the first rule that more labels can meet and whose result is `good`.
+    /// Extends the operation's labels to satisfy a rule, and returns the first such label set that `good`
+    /// accepts.
     pub fn completed(
         &self,
         operation: &Operation<'_>,

@@ -1,12 +1,12 @@
-//! The words of which rights are made: a verb, and a kind of thing.
+//! The verbs and object kinds used in grants.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// A text that is no verb, or no kind.
+/// The error returned for an unknown verb or kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is no {what}: expected one of {known}")]
+#[error("unknown {what} {text:?}: expected one of {known}")]
 pub struct UnknownTerm {
     what: &'static str,
     text: String,
@@ -22,15 +22,15 @@ macro_rules! string_enum {
         }
 
         impl $name {
-            /// All of them.
+            /// All variants, in declaration order.
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
 
-            /// Its word in grants.
+            /// Returns the keyword used in grants.
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $word,)+ }
             }
 
-            /// What it stands for, for documents.
+            /// Returns a description for the documentation.
             pub const fn meaning(self) -> &'static str {
                 match self { $(Self::$variant => $meaning,)+ }
             }
@@ -45,7 +45,7 @@ macro_rules! string_enum {
         impl FromStr for $name {
             type Err = UnknownTerm;
 
-            /// The plural is understood, too.
+            /// Parses the keyword in its singular or plural form.
             fn from_str(text: &str) -> Result<Self, UnknownTerm> {
                 let is = |word: &str| text == word || text.strip_suffix('s') == Some(word);
                 Self::ALL.iter().copied().find(|one| is(one.as_str())).ok_or_else(|| UnknownTerm {
@@ -59,63 +59,63 @@ macro_rules! string_enum {
 }
 
 string_enum! {
-    /// What somebody does.
+    /// An action that a grant can allow.
     Verb, "verb":
     Read = "read", "list, inspect, follow events and statistics; pull from the registry";
-    Logs = "logs", "read what a program writes";
+    Logs = "logs", "read container output";
     Operate = "operate", "start, stop, restart, kill, pause; scale or move a service; run a job; drain a node";
-    Exec = "exec", "get inside: exec, attach with input, copy files, export, commit, share its namespaces or volumes";
-    Use = "use", "give it to a container or a service; save or push an image; back a volume up";
-    Create = "create", "make a new one; pull, build or name an image; push to the registry";
-    Update = "update", "change, rename or connect it";
-    Delete = "delete", "remove or prune it";
+    Exec = "exec", "exec, attach with input, copy files, export, commit; share a container's namespaces or volumes";
+    Use = "use", "use in a container or service; save or push an image; back up a volume";
+    Create = "create", "create an object; pull, build or tag an image; push to the registry";
+    Update = "update", "update, rename or connect an object";
+    Delete = "delete", "remove or prune objects";
 }
 
 string_enum! {
-    /// The kinds of things.
+    /// A kind of object or privilege that a grant can cover.
     Kind, "kind":
-    Container = "container", "containers, also those of tasks";
-    Service = "service", "services and functions, with their tasks";
-    Job = "job", "jobs, with their runs";
+    Container = "container", "containers, including task containers";
+    Service = "service", "services, functions and their tasks";
+    Job = "job", "jobs and their runs";
     Volume = "volume", "volumes";
     Network = "network", "networks";
-    Secret = "secret", "secrets; nobody reads their data";
-    Config = "config", "configs, with their data";
-    Image = "image", "the images of a node, and builds";
-    Repository = "repository", "the repositories of Gantry's own registry";
-    Node = "node", "the nodes of the cluster";
-    Setting = "setting", "classes, quotas, maintenance windows, silences, certificates of the front door";
-    System = "system", "what shows all teams at once: metrics, history, alerts, disk use, the collector";
-    Fault = "fault", "faults on purpose";
-    Plugin = "plugin", "plug-ins";
+    Secret = "secret", "secrets; their data can never be read";
+    Config = "config", "configs, including their data";
+    Image = "image", "local images and builds";
+    Repository = "repository", "repositories in the built-in registry";
+    Node = "node", "cluster nodes";
+    Setting = "setting", "QoS classes, quotas, maintenance windows, silences, HTTP ingress certificates";
+    System = "system", "data that spans all teams: metrics, history, alerts, disk usage, garbage collection";
+    Fault = "fault", "fault injection";
+    Plugin = "plugin", "plugins";
     Audit = "audit", "the audit log";
     Socket = "socket", "scoped sockets";
-    Rights = "rights", "users, groups, roles, providers, and the tokens of others";
-    Swarm = "swarm", "join tokens, keys, the store with its backups, the migration from Docker";
-    Privileged = "privileged", "`--privileged`, and all else that loosens a container's confinement";
-    Capability = "capability", "`--cap-add`; the name is that of the capability: `NET_ADMIN`";
+    Rights = "rights", "users, groups, roles, providers, and other users' tokens";
+    Swarm = "swarm", "join tokens, keys, the store and its backups, migration from Docker";
+    Privileged = "privileged", "`--privileged` and other options that weaken container isolation";
+    Capability = "capability", "`--cap-add`; the name is the capability, such as `NET_ADMIN`";
     Device = "device", "`--device` and `--gpus`; the name is a path, a CDI name or `gpu`";
-    HostMount = "host-mount", "paths of the host; the name is the path, and `read` allows a read-only mount";
-    HostNetwork = "host-network", "the host's network, and networks or log drivers that reach into it";
+    HostMount = "host-mount", "host paths; the name is the path, and `read` allows a read-only mount";
+    HostNetwork = "host-network", "the host network, and networks or log drivers that can access it";
 }
 
 impl Kind {
-    /// Whether teams have things of this kind. A grant without `kind=` is about these.
+    /// Returns whether teams own objects of this kind. A grant without `kind=` applies to these kinds.
     pub fn is_workload(self) -> bool {
         self <= Self::Repository
     }
 
-    /// Whether a right of this kind may make its holder root.
+    /// Returns whether a permission on this kind could be escalated to root access.
     pub fn grants_host_access(self) -> bool {
         self >= Self::Rights
     }
 
-    /// Whether a grant without `kind=` may read it, too.
+    /// Returns whether a `read` grant without `kind=` also covers this non-workload kind.
     pub(crate) fn is_shown(self) -> bool {
         matches!(self, Self::Node | Self::Setting | Self::System)
     }
 
-    /// The verbs that something asks for with this kind.
+    /// Returns the verbs that apply to this kind.
     pub fn verbs(self) -> &'static [Verb] {
         use Verb::{Create, Delete, Logs, Operate, Read, Update, Use};
         match self {

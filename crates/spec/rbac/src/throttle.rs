@@ -1,16 +1,17 @@
-//! The throttle: after a few wrong guesses, each further one has to wait longer.
+//! Login throttling, with exponential backoff after repeated failures.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// The longest wait, in seconds.
+/// Maximum delay between attempts, in seconds.
 const MAX_DELAY_SECS: i64 = 60;
-/// Guesses are forgotten after this many seconds without one.
+/// Seconds of inactivity after which the failure count resets.
 const RESET_AFTER_SECS: i64 = 15 * 60;
-/// So many guessers are remembered.
+/// Maximum number of tracked addresses or users.
 const MAX_TRACKED_KEYS: usize = 100_000;
 
-/// Counts the guesses of addresses, or those about users. Times are seconds since any moment.
+/// Tracks failed login attempts per key, such as an address or a user. Times are in seconds since an
+/// arbitrary epoch.
 #[derive(Debug)]
 pub struct Throttle<K> {
     free: u32,
@@ -21,20 +22,25 @@ pub struct Throttle<K> {
 struct Attempts {
     wrong: u32,
     last: i64,
-    /// The time of the guess before the last one.
+    /// Time of the second most recent attempt.
     before: i64,
 }
 
 impl<K: Hash + Eq> Throttle<K> {
-    /// So many wrong guesses need no wait.
+    /// Creates a throttle that allows `free` failed attempts without delay.
     pub fn new(free: u32) -> Self {
         Self { free, guessers: HashMap::new() }
     }
 
-    /// Counts a guess as wrong before it is looked at, so that many at once are not free. Fails with the seconds to wait.
+    /// Records an attempt as failed before it is verified, so that concurrent attempts cannot bypass the
+    /// limit.
+    ///
+    /// # Errors
+    ///
+    /// Returns the number of seconds to wait if the key is currently throttled.
     pub fn guess(&mut self, guesser: K, now: i64) -> Result<(), i64> {
         if self.guessers.len() >= MAX_TRACKED_KEYS {
-            // Those with the most guesses stay, so nobody can push the own count out.
+            // Keep the keys with the most failures, so that attackers cannot evict their own counters.
             let mut counts: Vec<u32> = self.guessers.values().map(|guesses| guesses.wrong).collect();
             let middle = *counts.select_nth_unstable(MAX_TRACKED_KEYS / 2).1;
             self.guessers
@@ -54,7 +60,8 @@ impl<K: Hash + Eq> Throttle<K> {
         Ok(())
     }
 
-    /// Takes one guess back, because it was right. The others stay: an own account must not buy more guesses.
+    /// Refunds one attempt after a successful login. Earlier failures remain, so that attackers cannot reset
+    /// the count by logging in to their own account.
     pub fn refund(&mut self, guesser: &K) {
         if let Some(guesses) = self.guessers.get_mut(guesser) {
             (guesses.wrong, guesses.last) = (guesses.wrong.saturating_sub(1), guesses.before);
@@ -89,7 +96,7 @@ mod tests {
             wrong += usize::from(throttle.guess("a", 0).is_ok());
         }
         assert_eq!(wrong, 3);
-        // Nor does it keep old mistakes alive.
+        // A successful login must not postpone the expiration of earlier failures.
         assert_eq!(throttle.guess("a", RESET_AFTER_SECS - 1), Ok(()));
         throttle.refund(&"a");
         assert!((0..3).all(|_| throttle.guess("a", RESET_AFTER_SECS).is_ok()));

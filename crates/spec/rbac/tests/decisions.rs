@@ -1,4 +1,4 @@
-//! The decisions and the edits, through the crate's public face.
+//! Tests of authorization and edits through the crate's public API.
 
 use gantry_rbac::edit::{self, EditError, Step};
 use gantry_rbac::policy::AuthnError;
@@ -35,7 +35,7 @@ fn token(name: &str, user: &str, session: bool) -> Token {
     }
 }
 
-/// A store, as the leader keeps it.
+/// An in-memory model of the leader's store.
 struct Store {
     policy: Policy,
     index: u64,
@@ -206,18 +206,18 @@ fn a_record_that_names_what_is_not_there_is_refused() {
         user("u", "r").into(),
     ]);
     for (step, reason) in [
-        (Step::Create(user("v", "raed").into()), "raed is no role (viewer"),
-        (Step::Remove("role/r".into()), "the user u still has the role r"),
+        (Step::Create(user("v", "raed").into()), "raed is neither a role (viewer"),
+        (Step::Remove("role/r".into()), "role r: it is still granted to user u"),
         (Step::Create(User { groups: ["g".to_owned()].into(), ..user("v", "") }.into()), "no such group: g"),
         (Step::Create(token("t", "nobody", false).into()), "no such user: nobody"),
-        (Step::Create(user("u", "").into()), "exists already"),
-        (Step::Replace(user("u", "").into(), 99), "somebody else has changed"),
-        (Step::Create(user("Root", "").into()), "own root"),
+        (Step::Create(user("u", "").into()), "already exists"),
+        (Step::Replace(user("u", "").into(), 99), "was modified concurrently"),
+        (Step::Create(user("Root", "").into()), "root account"),
         (
             Step::Create(Socket { name: "../x".into(), only: grants("read"), ..Socket::default() }.into()),
-            "invalid name",
+            "invalid socket name",
         ),
-        (Step::Create(Role { name: "viewer".into(), ..Role::default() }.into()), "built in"),
+        (Step::Create(Role { name: "viewer".into(), ..Role::default() }.into()), "built-in role"),
     ] {
         let refusal = store.refusal(step);
         assert!(refusal.contains(reason), "{refusal}");
@@ -280,7 +280,7 @@ fn some_grant() -> impl Strategy<Value = Grant> {
 }
 
 proptest! {
-    /// The rules are found through indexes. This reads all grants, as the documents describe them.
+    /// Compares the indexed lookup with a naive scan of all grants that follows the documentation.
     #[test]
     fn a_decision_is_that_of_a_plain_reading(
         granted in prop::collection::vec(some_grant(), 0..6),
