@@ -1,7 +1,8 @@
 //! Applications: sets of services that are deployed together, in dependency order.
 //!
-//! A client submits a *deployment* with [`api::DeployRequest`]. The managers admit it with the client's permissions,
-//! store it as the spec of the [`Application`], and carry it out. An application has one running deployment at a time.
+//! A client submits a *deployment* with [`api::DeployRequest`]. The managers admit it with the client's
+//! permissions, store it as the spec of the [`Application`], and carry it out. An application has one running
+//! deployment at a time.
 
 pub mod api;
 mod compare;
@@ -22,24 +23,24 @@ use std::fmt;
 
 pub use gantry_model::service::LABEL_STACK;
 
-/// The label with the digest of what the Compose files say about a service or a network.
+/// Label that holds the hash of a service's or network's Compose configuration.
 pub const LABEL_HASH: &str = "com.docker.compose.config-hash";
-/// The label with a service's key in its Compose file.
+/// Label that holds a service's key in its Compose file.
 pub const LABEL_SERVICE: &str = "com.docker.compose.service";
-/// The label with the directory of the Compose files. Only `gantry up` sets it.
+/// Label that holds the Compose project directory. Only `gantry up` sets it.
 pub const LABEL_DIR: &str = "com.docker.compose.project.working_dir";
-/// The label with the number of containers of a service that has not run yet.
+/// Label that holds the intended replica count of a service that has not run yet.
 pub const LABEL_SCALE: &str = "gantry.scale";
-/// The label that says what a service waits for, as docker compose writes it: `db:service_healthy:false,…`.
+/// Label that lists a service's dependencies in Docker Compose's format: `db:service_healthy:false,…`.
 pub const LABEL_NEEDS: &str = "com.docker.compose.depends_on";
 
 /// The latest deployment of an application, after admission.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Application {
-    /// The salt for the names of its secrets.
+    /// Salt used to name the application's secrets.
     pub secret_key: SecretKey,
-    /// The services to create or update, by their keys in the Compose file. Other services stay as they are.
+    /// Services to create or update, by Compose service key. Other services are left unchanged.
     pub services: BTreeMap<String, Component>,
     /// Published ports that move between services before anything else changes.
     pub port_moves: PortMoves,
@@ -51,10 +52,11 @@ pub struct Application {
     pub removable_secrets: Vec<SecretId>,
     /// Configs that the submitter may remove. The unused ones are removed once the deployment has succeeded.
     pub removable_configs: Vec<ConfigId>,
-    /// When the deployment fails if it has not finished.
+    /// Time at which the deployment fails if it has not finished.
     #[schemars(with = "Option<gantry_model::time::Time>")]
     pub deadline: Option<Timestamp>,
-    /// The user whose permissions admitted it. It is cancelled if that user is removed or disabled. Root has none.
+    /// User under whose permissions the deployment was admitted; unset for root. The deployment is canceled
+    /// if this user is removed or disabled.
     pub submitter: Option<String>,
     /// The W3C trace context of the request, or empty.
     pub trace: String,
@@ -71,7 +73,8 @@ impl Resource for Application {
         from_value(spec)
     }
 
-    /// Service specs contain registry credentials, and each service has permissions of its own.
+    /// Removes the secret key and the service specs, which contain registry credentials and are subject to
+    /// per-service permissions.
     fn redact(spec: &mut Value) {
         let Some(spec) = spec.as_object_mut() else { return };
         spec.remove("SecretKey");
@@ -81,8 +84,8 @@ impl Resource for Application {
     }
 }
 
-/// The name of a secret ends with a hash of this key and its content. Anyone who has the key can check guesses of the
-/// content offline, so only those who may update the application get it.
+/// The salt that is hashed with a secret's content to form the secret's name suffix. It enables offline
+/// guessing of the content, so it is disclosed only to users who may update the application.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct SecretKey(pub String);
@@ -97,13 +100,13 @@ impl fmt::Debug for SecretKey {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Component {
-    /// The desired spec. Registry credentials go into its container spec.
+    /// The desired spec. Registry credentials are passed in its container spec.
     pub spec: ServiceSpec,
-    /// The services that it waits for. Those that are not part of the deployment are ignored.
+    /// Services to wait for. Services outside the deployment are ignored.
     pub depends_on: Dependencies,
-    /// Whether its tasks are replaced although the spec is unchanged.
+    /// Policy for replacing tasks when the spec is unchanged.
     pub recreate: Recreate,
-    /// The write that was admitted. The managers set it.
+    /// The operation that was authorized at admission. Set by the managers.
     pub write: Write,
 }
 
@@ -113,21 +116,21 @@ impl From<ServiceSpec> for Component {
     }
 }
 
-/// When the tasks of a service with an unchanged spec are replaced.
+/// The policy for replacing the tasks of a service whose spec is unchanged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Recreate {
-    /// If they have failed, or if a dependency with `restart` has changed.
+    /// Replace tasks if they failed, or if a dependency with `restart` changed.
     #[default]
     IfNeeded,
-    /// Always (`--force-recreate`).
+    /// Always replace tasks (`--force-recreate`).
     Always,
-    /// Never (`--no-recreate`).
+    /// Never replace tasks (`--no-recreate`).
     Never,
 }
 
 impl Recreate {
-    /// Decides, given whether there is a reason to replace the tasks.
+    /// Returns whether to replace the tasks. `is_needed` indicates a failure or a changed dependency.
     pub fn applies(self, is_needed: bool) -> bool {
         self == Self::Always || (self == Self::IfNeeded && is_needed)
     }
@@ -149,8 +152,8 @@ pub struct Dependency {
 }
 
 impl Dependency {
-    /// Whether the dependent service restarts after this one got new containers. As in Compose, it does not when a
-    /// one-off service only runs again with the same spec.
+    /// Returns whether the dependent service restarts after this dependency's containers are replaced. As in
+    /// Compose, rerunning a one-off service with the same spec does not trigger a restart.
     pub fn restarts_after(self, has_same_spec: bool) -> bool {
         self.restart && !(has_same_spec && self.condition == Condition::Completed)
     }
@@ -160,17 +163,17 @@ impl Dependency {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Condition {
-    /// `service_started`.
+    /// The dependency has started (`service_started`).
     #[default]
     Started,
-    /// `service_healthy`.
+    /// The dependency is healthy (`service_healthy`).
     Healthy,
-    /// `service_completed_successfully`.
+    /// The dependency has exited successfully (`service_completed_successfully`).
     Completed,
 }
 
-/// What the submitter was allowed to do with a service name. The write happens later, when the name may belong to a
-/// service of somebody else.
+/// The operation that the submitter was authorized to perform on a service. It is recorded at admission,
+/// because the name may belong to another user's service by the time of the write.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Write {
@@ -179,31 +182,31 @@ pub enum Write {
     Create,
     /// Update this service.
     Update(ServiceId),
-    /// Only scale or restart this service. The rest of the spec was not admitted, so the service keeps its own.
+    /// Only scale or restart this service. The rest of the submitted spec was not admitted and is ignored.
     Scale(ServiceId),
     /// Remove this service and create another one, because the mode of a service cannot change.
     Replace(ServiceId),
 }
 
-/// Published ports that move from one service to another. They move first, between the old containers. So the order
-/// of the services does not matter, and a service that is rolled back has a port.
+/// Published ports that move between services. They are moved before any container is updated, so the update
+/// order does not matter and a service that is rolled back still has a port.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PortMoves {
     /// The ports that move.
     pub ports: Vec<PortConfig>,
-    /// The services that give up ports, with the ports that they keep.
+    /// Remaining ports of each service that releases ports.
     pub release: BTreeMap<ServiceId, Vec<PortConfig>>,
-    /// The ports that services get once the moving ones are free.
+    /// Ports to assign to each service once the moving ports have been released.
     pub acquire: BTreeMap<ServiceId, Vec<PortConfig>>,
 }
 
-/// Whether an object with these labels belongs to an application.
+/// Returns whether an object with these labels belongs to `application`.
 pub fn is_part_of(labels: &BTreeMap<String, String>, application: &str) -> bool {
     labels.get(LABEL_STACK).is_some_and(|name| name == application)
 }
 
-/// Returns the key that a service has in its Compose file, or else its name.
+/// Returns a service's Compose key, falling back to its name.
 pub fn service_key(spec: &ServiceSpec) -> &str {
     spec.labels.get(LABEL_SERVICE).unwrap_or(&spec.name)
 }

@@ -6,12 +6,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The delay after the first failed order. Each further one is four times as long.
+/// Delay after the first failed order. It quadruples with each further failure.
 const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_mins(1);
 const MAX_BACKOFF: SignedDuration = SignedDuration::from_hours(12);
 
-/// The certificate for one hostname, which is also the name of the resource. The ACME controller creates one for
-/// each hostname that no certificate of a user covers. The chain and the key are in a secret.
+/// The certificate for one hostname, which is also the resource name. The ACME controller creates one for
+/// each hostname that no user-supplied certificate covers. The chain and key are stored in a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Certificate {
@@ -28,11 +28,11 @@ pub struct CertificateStatus {
     /// When the certificate expires.
     #[schemars(with = "Option<gantry_model::time::Time>")]
     pub not_after: Option<Timestamp>,
-    /// How many orders in a row have failed.
+    /// Number of consecutive failed orders.
     pub failures: u32,
-    /// Why the last one failed.
+    /// Error message of the last failed order.
     pub error: String,
-    /// No order is placed before this time.
+    /// Earliest time for the next order.
     #[schemars(with = "Option<gantry_model::time::Time>")]
     pub retry_at: Option<Timestamp>,
 }
@@ -49,7 +49,7 @@ impl CertificateStatus {
 impl Resource for Certificate {
     const KIND: &'static str = "certificate";
     const DESCRIPTION: &'static str = "TLS certificates that are ordered from an ACME server";
-    // The names are the hostnames of all teams.
+    // Resource names reveal the hostnames of all teams.
     const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::System;
     type Spec = Self;
     type Status = CertificateStatus;

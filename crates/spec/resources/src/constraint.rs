@@ -5,10 +5,10 @@ use gantry_model::overlay::Subnet;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Why a text is not a constraint, in Docker's words.
+/// The error returned for an invalid constraint. The messages match Docker's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadConstraint {
-    /// Neither `==` nor `!=`.
+    /// The constraint contains neither `==` nor `!=`.
     #[error("constraint '{0}' expected one operator from ==, !=")]
     NoOperator(String),
     /// The key contains a character that is not allowed in keys.
@@ -19,7 +19,7 @@ pub enum BadConstraint {
     Value(String),
 }
 
-/// One constraint.
+/// A parsed placement constraint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Constraint {
     key: Key,
@@ -68,22 +68,26 @@ impl Key {
 pub struct Constraints(Vec<Constraint>);
 
 impl Constraints {
-    /// Parses the list of a specification.
+    /// Parses the constraints of a service spec.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a constraint has no operator, or has a malformed key or value.
     pub fn parse(texts: &[String]) -> Result<Self, BadConstraint> {
         texts.iter().map(|text| Constraint::parse(text)).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Whether a node meets all constraints.
+    /// Returns whether `node` satisfies all constraints.
     pub fn met_by(&self, node: &Node) -> bool {
         self.0.iter().all(|constraint| constraint.met_by(node))
     }
 
-    /// Whether one of them asks for a node by its id or its host name.
+    /// Returns whether any constraint pins a node by ID or hostname.
     pub fn names_node(&self) -> bool {
         self.0.iter().any(|constraint| constraint.equal && matches!(constraint.key, Key::Id | Key::Hostname))
     }
 
-    /// Whether there are no constraints.
+    /// Returns whether there are no constraints.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -91,8 +95,7 @@ impl Constraints {
 
 impl Constraint {
     fn parse(text: &str) -> Result<Self, BadConstraint> {
-        // If `!=` comes first, it is the operator. A later `==` is then part of the value, where it is
-        // refused.
+        // The first operator wins. Any later one becomes part of the value, which is then rejected.
         let (place, equal) = match (text.find("=="), text.find("!=")) {
             (Some(equal), Some(differ)) if differ < equal => (differ, false),
             (Some(equal), _) => (equal, true),
@@ -130,7 +133,7 @@ impl Constraint {
             }
             Key::Label(name) => self.is(label(&node.spec.labels, name)),
             Key::EngineLabel(name) => self.is(label(&described.engine.labels, name)),
-            // No node meets such a constraint, whatever the operator. So users notice a misspelt key.
+            // Unknown keys match no node, regardless of the operator, so that users notice typos.
             Key::Unknown => return false,
         };
         holds == self.equal
@@ -151,7 +154,7 @@ impl Constraint {
     }
 }
 
-/// The canonical name of an architecture, so that two spellings compare as equal.
+/// Returns the canonical name of an architecture, so that aliases compare equal.
 pub fn architecture(name: &str) -> &str {
     match name {
         "x86_64" => "amd64",
@@ -162,7 +165,7 @@ pub fn architecture(name: &str) -> &str {
     }
 }
 
-/// Whether this names a label over whose values tasks can be spread.
+/// Returns whether `descriptor` is a valid spread preference, that is, a node or engine label.
 pub fn is_spread(descriptor: &str) -> bool {
     descriptor.starts_with("node.labels.") || descriptor.starts_with("engine.labels.")
 }

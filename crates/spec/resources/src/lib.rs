@@ -1,9 +1,26 @@
 //! Resources: the cluster objects that Gantry adds to Docker's, such as quotas and applications.
 //!
-//! As in Kubernetes, a resource has [`Metadata`], a spec that users write, and a status that a controller writes.
-//! The store and the API handle all kinds as [`RawResource`]. Code that knows a kind reads it through the
-//! [`Resource`] trait. The kinds are registered in `gantry_planner::kinds`; those that clients also need are defined
-//! here.
+//! As in Kubernetes, a resource has [`Metadata`], a spec written by users, and a status written by a
+//! controller. The store and the API handle all kinds as [`RawResource`], so values that this release cannot
+//! parse are preserved. Typed access goes through the [`Resource`] trait.
+//!
+//! Kinds are registered in `gantry_planner::kinds`. This crate defines the kinds that clients also need:
+//! [`application`], [`release`], [`certificate`], [`silence`], [`volume`] and [`volume_move`]. The
+//! [`constraint`] module evaluates placement constraints.
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_resources::certificate::Certificate;
+//! use gantry_resources::{RawResource, Resource};
+//!
+//! let spec = Certificate { server: "https://acme.example.com/directory".into() };
+//! let raw = RawResource::new(Certificate::KIND, "shop.example.com", &spec);
+//!
+//! let parsed = Certificate::parse(&raw.metadata, &raw.spec)?;
+//! assert_eq!(parsed.server, spec.server);
+//! # Ok::<(), gantry_resources::FieldError>(())
+//! ```
 
 pub mod application;
 pub mod certificate;

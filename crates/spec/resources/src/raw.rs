@@ -1,4 +1,4 @@
-//! A resource of any kind, as it is stored and sent.
+//! The untyped storage and wire representation of resources.
 
 use gantry_model::id::ResourceId;
 use gantry_model::service::Version;
@@ -9,14 +9,14 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A resource whose spec and status are JSON. The store never interprets them, so a value that this release cannot
-/// parse is kept.
+/// A resource whose spec and status are JSON. The store never interprets them, so a value that this release
+/// cannot parse is kept.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RawResource {
     /// The kind, such as `quota`.
     pub kind: String,
-    /// What all kinds have in common.
+    /// Metadata common to all kinds.
     pub metadata: Metadata,
     /// The desired state.
     pub spec: Value,
@@ -42,7 +42,7 @@ impl RawResource {
         }
     }
 
-    /// Returns its kind and name.
+    /// Returns the resource's kind and name.
     pub fn key(&self) -> ResourceKey {
         ResourceKey::new(&self.kind, &self.metadata.name)
     }
@@ -56,29 +56,29 @@ fn to_value(value: &impl Serialize) -> Value {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Metadata {
-    /// Distinguishes the resource from earlier ones with the same name.
+    /// Unique ID, which distinguishes the resource from earlier ones with the same name.
     #[serde(rename = "ID")]
     pub id: ResourceId,
-    /// Unique within the kind.
+    /// Resource name, unique within the kind.
     pub name: String,
     /// Labels, which RBAC grants can select.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// The store index of the last write. An update that sets it fails if the resource has changed since.
     pub version: Version,
-    /// When it was created.
+    /// Creation time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_at: Option<Time>,
-    /// When it was last written.
+    /// Time of the last write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub updated_at: Option<Time>,
-    /// When its removal was requested. It disappears once it has no finalizers.
+    /// Time at which deletion was requested. The resource is removed once it has no finalizers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deleted_at: Option<Time>,
-    /// The resource that it is removed with.
+    /// Owning resource, whose deletion cascades to this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<ResourceKey>,
-    /// The controllers that must clean up before it disappears. Each removes its own entry.
+    /// Controllers that must clean up before the resource is removed. Each removes its own entry.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub finalizers: Vec<String>,
 }
@@ -87,14 +87,14 @@ pub struct Metadata {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ResourceKey {
-    /// The kind.
+    /// Resource kind, such as `quota`.
     pub kind: String,
-    /// The name.
+    /// Resource name, unique within the kind.
     pub name: String,
 }
 
 impl ResourceKey {
-    /// Creates a key.
+    /// Creates the key for resource `name` of `kind`.
     pub fn new(kind: &str, name: &str) -> Self {
         Self { kind: kind.to_owned(), name: name.to_owned() }
     }
@@ -110,9 +110,9 @@ impl fmt::Display for ResourceKey {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct KindInfo {
-    /// The kind.
+    /// Name of the kind.
     pub kind: String,
-    /// What resources of the kind are for.
+    /// One-line description of the kind.
     pub description: String,
 }
 

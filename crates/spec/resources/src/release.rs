@@ -1,4 +1,4 @@
-//! Releases: the services of an application as one `gantry up` deployed them. `gantry rollback` deploys them again.
+//! Releases: snapshots of the services deployed by one `gantry up`, which `gantry rollback` can redeploy.
 
 use crate::application::{Dependencies, DeploymentState};
 use crate::{FieldError, Metadata, Resource, from_value};
@@ -16,26 +16,26 @@ pub const MAX_SOURCE_LEN: usize = 4096;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Release {
-    /// Its number within the application, from 1.
+    /// Sequence number within the application, starting at 1.
     pub number: u64,
-    /// Who deployed it.
+    /// User who deployed the release.
     pub user: String,
-    /// Where it came from, such as a directory or a commit.
+    /// Origin of the release, such as a directory or a commit.
     pub source: String,
-    /// The services by key. They refer to networks, secrets and configs by name, because ids change when those are
-    /// created anew.
+    /// Service specs by key. They refer to networks, secrets and configs by name, because IDs change when
+    /// those objects are recreated.
     pub services: BTreeMap<String, ServiceSpec>,
     /// The dependencies of each service, by key.
     pub dependencies: BTreeMap<String, Dependencies>,
 }
 
-/// How the deployment of a release went.
+/// The outcome of a release's deployment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ReleaseStatus {
-    /// Whether and how it has ended.
+    /// Current or final state.
     pub state: DeploymentState,
-    /// Why it did not succeed.
+    /// Reason the deployment did not succeed.
     pub reason: String,
 }
 

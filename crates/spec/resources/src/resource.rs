@@ -1,4 +1,4 @@
-//! The trait that gives a kind of resource its types.
+//! The [`Resource`] trait, which defines the spec and status types of a kind.
 
 use crate::raw::Metadata;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -8,22 +8,23 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-/// A spec that consists of values as users type them, such as `{"memory": "4g"}`.
+/// A spec of unparsed key-value settings, such as `{"memory": "4g"}`.
 pub type Settings = BTreeMap<String, String>;
 
 /// A kind of resource. The implementing type is its parsed spec.
 pub trait Resource: Sized + Send + Sync + 'static {
     /// The name of the kind in the store, the API and the CLI: lower case and singular.
     const KIND: &'static str;
-    /// What messages call a resource of this kind.
+    /// Noun used for this kind in messages.
     const NOUN: &'static str = Self::KIND;
-    /// One line for `gantry resource ls`.
+    /// One-line description for `gantry resource ls`.
     const DESCRIPTION: &'static str;
     /// The RBAC kind whose permissions apply.
     const RBAC: gantry_rbac::Kind;
-    /// The spec as clients write it, for the OpenAPI document. This is `Self` unless [`Resource::parse`] converts it.
+    /// The spec as clients write it, for the OpenAPI document. This is `Self` unless [`Resource::parse`]
+    /// converts it.
     type Spec: JsonSchema;
-    /// What a controller reports about it.
+    /// The status that a controller reports.
     type Status: Default + JsonSchema + Serialize + DeserializeOwned + Send + Sync;
 
     /// Parses a spec, and checks everything that does not depend on other objects.
@@ -37,12 +38,12 @@ pub trait Resource: Sized + Send + Sync + 'static {
     fn redact(_spec: &mut Value) {}
 }
 
-/// What the OpenAPI document says about a kind.
+/// The OpenAPI description of a resource kind.
 #[derive(Debug, Clone, Copy)]
 pub struct KindSchema {
-    /// [`Resource::KIND`].
+    /// Name of the kind ([`Resource::KIND`]).
     pub name: &'static str,
-    /// [`Resource::DESCRIPTION`].
+    /// Description of the kind ([`Resource::DESCRIPTION`]).
     pub description: &'static str,
     /// Whether clients can create and update resources of the kind.
     pub is_writable: bool,
@@ -71,22 +72,23 @@ impl KindSchema {
 pub struct FieldError {
     /// The path within the spec, such as `Services.web.Mode`.
     pub field: String,
-    /// What is wrong with it.
+    /// Description of the problem.
     pub reason: String,
 }
 
 impl FieldError {
-    /// Creates an error.
+    /// Creates an error for the field at path `field`.
     pub fn new(field: &str, reason: impl Display) -> Self {
         Self { field: field.to_owned(), reason: reason.to_string() }
     }
 }
 
-/// Deserializes a spec or a status.
+/// Deserializes a spec or status.
 ///
 /// # Errors
 ///
-/// Returns the path of the first value that does not fit `T`, or `spec` if that is the value as a whole.
+/// Fails if `value` does not match `T`. The error holds the path of the first mismatch, or `spec` for the top
+/// level.
 pub fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, FieldError> {
     serde_path_to_error::deserialize(value).map_err(|error| {
         let path = if error.path().iter().len() == 0 { "spec".to_owned() } else { error.path().to_string() };

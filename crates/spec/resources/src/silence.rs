@@ -1,4 +1,4 @@
-//! Silences, which mute alerts for some time, as in Alertmanager.
+//! Silences, which temporarily mute alerts, as in Alertmanager.
 
 use crate::{FieldError, Metadata, Resource, from_value};
 use gantry_model::time::Time;
@@ -8,32 +8,32 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Silences by their names.
+/// Silences, keyed by name.
 pub type Silences = BTreeMap<String, Silence>;
 
-/// Mutes the matching alerts of the cluster and of all nodes. It is removed when it expires.
+/// A rule that mutes matching cluster and node alerts. It is removed when it expires.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct Silence {
-    /// `RULE` for all alerts of a rule, or `RULE/SUBJECT` for those about one subject.
+    /// Alerts to mute: `RULE` for all alerts of a rule, or `RULE/SUBJECT` for a single subject.
     pub matcher: String,
-    /// When it expires.
+    /// Expiration time.
     pub ends_at: Time,
-    /// The reason for it.
+    /// Reason for the silence.
     #[serde(default)]
     pub comment: String,
-    /// The user who wrote it. The daemon sets this.
+    /// User who created the silence. Set by the daemon.
     #[serde(default)]
     pub created_by: String,
 }
 
 impl Silence {
-    /// Whether it matches an alert, regardless of the time.
+    /// Returns whether the silence matches an alert, ignoring expiration.
     pub fn matches(&self, rule: &str, about: &str) -> bool {
         self.matcher == rule || self.matcher.split_once('/') == Some((rule, about))
     }
 
-    /// Whether it has ended.
+    /// Returns whether the silence has expired at `now`.
     pub fn is_expired(&self, now: Timestamp) -> bool {
         self.ends_at.timestamp() <= now
     }
@@ -41,7 +41,7 @@ impl Silence {
 
 impl Resource for Silence {
     const KIND: &'static str = "silence";
-    const DESCRIPTION: &'static str = "Alerts that are muted for some time";
+    const DESCRIPTION: &'static str = "Temporarily muted alerts";
     const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Setting;
     type Spec = Self;
     type Status = ();

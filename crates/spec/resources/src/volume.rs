@@ -1,4 +1,4 @@
-//! The record of the node that has a service's volume.
+//! Records that bind service volumes to nodes.
 
 use crate::application::{LABEL_DIR, LABEL_SERVICE, LABEL_STACK};
 use crate::{FieldError, Metadata, Resource, from_value};
@@ -11,30 +11,32 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Binds a local volume to a node. Tasks that mount the volume run only there. The record outlives tasks and services,
-/// and is removed with the volume.
+/// A binding of a local volume to a node. Tasks that mount the volume run only on that node. The record
+/// outlives tasks and services, and is removed with the volume.
 ///
-/// Its name is that of the volume. If no two replicas of a service can share a node, each slot after the first has a
-/// volume of this name on its own node, with a record named `VOLUME@SLOT`. A replica that ran on a volume of its own before
-/// the cluster was upgraded has one named `VOLUME@SERVICE.SLOT`.
+/// The record name has one of these forms:
 ///
-/// A record named `APPLICATION/SERVICE:PATH` pins a service to the node that has the source of its bind mount.
+/// - `VOLUME`: the usual case.
+/// - `VOLUME@SLOT`: the separate volume of each slot after the first, if a service's replicas cannot share a
+///   node.
+/// - `VOLUME@SERVICE.SLOT`: a separate volume that a replica used before the cluster was upgraded.
+/// - `APPLICATION/SERVICE:PATH`: a bind mount source, which pins the service to its node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct Volume {
-    /// The id of the node.
+    /// ID of the node that holds the data.
     #[serde(rename = "NodeID")]
     pub node_id: NodeId,
-    /// The id that the node stores beside the data. No task starts on a volume with another id. Without one, the next
-    /// task uses whatever the node has under the volume's name, or an empty volume.
+    /// ID that the node stores with the data. Tasks do not start on a volume with a different ID. If empty,
+    /// the next task adopts the node's volume of this name, or creates an empty one.
     #[serde(rename = "ID", default, skip_serializing_if = "String::is_empty")]
     pub id: String,
-    /// Whether the scheduler has chosen the node, and may still choose another because no task has created the volume.
+    /// Whether the scheduler's choice of node may still change, because no task has created the volume yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub provisional: bool,
 }
 
-/// The source of a bind mount that pins a service of an application.
+/// A bind mount source that pins an application's service to a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostPath<'r> {
     /// The name of the application.
@@ -43,10 +45,11 @@ pub struct HostPath<'r> {
     pub path: String,
 }
 
-/// Stands for `@` in a path, because that separates the slot in a record's name.
+/// Escape sequence for `@` in paths, because `@` is the slot separator in record names.
 const ESCAPED_AT: &str = "%40";
 
-/// Returns the host path of a bind mount that creates its source, or of a local volume with the option `o=bind`.
+/// Returns the host path of a bind mount that creates its source, or of a local volume with the option
+/// `o=bind`.
 fn local_source(mount: &Mount) -> Option<&String> {
     if mount.r#type == "bind" {
         return mount.bind_options.as_ref()?.create_mountpoint.then_some(&mount.source);
@@ -57,13 +60,14 @@ fn local_source(mount: &Mount) -> Option<&String> {
 }
 
 impl Volume {
-    /// Returns the names of the records that pin the bind mounts of a replica, given the labels of its service.
+    /// Returns the names of the records that pin a replica's bind mounts, given its service's labels.
     ///
-    /// Only the services of `gantry up` have any. A source that is not created when it is missing needs none: the user
-    /// has declared that all nodes have it, and no container can start on an empty directory in its place.
+    /// Only services deployed by `gantry up` have such records. Sources that are not created automatically
+    /// need none: the user has declared that they exist on every node, and a container cannot start with an
+    /// empty directory in their place.
     pub fn host_path_records(labels: &BTreeMap<String, String>, template: &TaskSpec) -> Vec<String> {
         let Some(dir) = labels.get(LABEL_DIR) else { return Vec::new() };
-        // With a separator in a label, one application could write the records of another.
+        // Reject separators in labels, which would let one application write another's records.
         let part = |label: &str| labels.get(label).filter(|value| !value.contains(['/', ':', '@']));
         let (Some(application), Some(service)) = (part(LABEL_STACK), part(LABEL_SERVICE)) else {
             return Vec::new();
@@ -93,18 +97,18 @@ impl Volume {
         check_volume_name(Self::name_of(record)).map_err(|error| FieldError::new("name", error))
     }
 
-    /// Names the data of a record in a message: `volume NAME` or `host path PATH`.
+    /// Describes a record's data for messages: `volume NAME` or `host path PATH`.
     pub fn describe(record: &str) -> String {
         Self::host_path(record)
             .map_or_else(|| format!("volume {record}"), |it| format!("host path {}", it.path))
     }
 
-    /// Returns the name of the record of one replica's own volume.
+    /// Returns the record name for a per-replica volume: `VOLUME@SERVICE.SLOT`.
     pub fn replica_record(volume: &str, service: &str, slot: u64) -> String {
         format!("{volume}@{service}.{slot}")
     }
 
-    /// Returns the name of the record of one slot's own volume.
+    /// Returns the record name for a per-slot volume: `VOLUME@SLOT`.
     pub fn slot_record(volume: &str, slot: u64) -> String {
         format!("{volume}@{slot}")
     }
@@ -114,7 +118,7 @@ impl Volume {
         record.split_once('@')?.1.rsplit('.').next()?.parse().ok()
     }
 
-    /// Returns the name of the volume that a record is for.
+    /// Extracts the volume name from a record name.
     pub fn name_of(record: &str) -> &str {
         record.split_once('@').map_or(record, |(volume, _)| volume)
     }
@@ -122,8 +126,8 @@ impl Volume {
 
 impl Resource for Volume {
     const KIND: &'static str = "volume";
-    const DESCRIPTION: &'static str = "The nodes that have the volumes of services";
-    // The names are those of all teams' volumes.
+    const DESCRIPTION: &'static str = "Bindings of service volumes to nodes";
+    // Resource names reveal the volume names of all teams.
     const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::System;
     type Spec = Self;
     type Status = ();

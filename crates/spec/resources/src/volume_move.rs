@@ -8,12 +8,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Moves the volume whose record has this name to another node, with the volumes and services that must stay with it.
-/// Writing it again after its end starts another move. Removing it cancels the move.
+/// A request to move a volume to another node, along with the volumes and services that must be colocated
+/// with it.
+///
+/// The resource has the same name as the volume's record. Writing it again after the move finishes starts a
+/// new move, and removing it cancels the move.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct VolumeMove {
-    /// The id of the target. Without one, the leader chooses a node that can run the services.
+    /// Target node ID. If empty, the leader chooses a node that can run the services.
     #[serde(rename = "NodeID", default)]
     pub node_id: NodeId,
 }
@@ -22,36 +25,36 @@ pub struct VolumeMove {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeMoveStatus {
-    /// Distinguishes the move from all others, including earlier ones of this resource.
+    /// Unique ID, which distinguishes this move from earlier moves of the same volume.
     #[serde(rename = "ID")]
     pub id: String,
-    /// The phase.
+    /// Current phase.
     pub phase: MovePhase,
-    /// The id of the node that the volumes leave.
+    /// Source node ID.
     pub source: NodeId,
-    /// The id of the node that they move to.
+    /// Target node ID.
     pub target: NodeId,
     /// The names of the `volume` resources that move.
     pub records: Vec<String>,
-    /// The volumes that those are for.
+    /// The volumes that the records refer to.
     pub volumes: Vec<MovedVolume>,
-    /// The names of the services and jobs that move with them.
+    /// The names of the services and jobs that move with the volumes.
     pub services: Vec<String>,
-    /// The bytes that the current pass over a volume has done.
+    /// Bytes processed in the current copy pass.
     pub copied_bytes: u64,
-    /// The bytes that it has to do in all.
+    /// Total bytes to process in the current copy pass.
     pub total_bytes: u64,
-    /// Why the move has failed, or what is left to do after its success.
+    /// Failure reason, or any follow-up needed after a successful move.
     pub message: String,
 }
 
 impl VolumeMoveStatus {
-    /// Whether the move is under way, and includes this record.
+    /// Returns whether the move is in progress and includes `record`.
     pub fn is_moving(&self, record: &str) -> bool {
         self.phase.is_active() && self.records.iter().any(|own| own == record)
     }
 
-    /// Returns the names of a node's volumes that the move is working on.
+    /// Returns the names of the volumes currently being moved to or from `node`.
     pub fn volumes_on(&self, node: &NodeId) -> impl Iterator<Item = &String> + use<'_> {
         let is_involved = self.phase.is_active() && (self.source == *node || self.target == *node);
         self.volumes.iter().filter(move |_| is_involved).map(|volume| &volume.name)
@@ -60,8 +63,8 @@ impl VolumeMoveStatus {
 
 impl Resource for VolumeMove {
     const KIND: &'static str = "volume-move";
-    const NOUN: &'static str = "move of volume";
-    const DESCRIPTION: &'static str = "Moves of volumes to other nodes";
+    const NOUN: &'static str = "volume move";
+    const DESCRIPTION: &'static str = "Volume moves between nodes";
     const RBAC: gantry_rbac::Kind = Volume::RBAC;
     type Spec = Self;
     type Status = VolumeMoveStatus;

@@ -1,4 +1,4 @@
-//! The requests and responses of the endpoints below `/gantry/applications`.
+//! Request and response types for the endpoints under `/gantry/applications`.
 
 use super::{Component, SecretKey};
 use gantry_model::network::NetworkSpec;
@@ -7,12 +7,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The body of `POST /gantry/applications/{name}/deploy`, and of its dry run, `POST /gantry/applications/{name}/check`.
+/// The body of `POST /gantry/applications/{name}/deploy`, and of its dry run,
+/// `POST /gantry/applications/{name}/check`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeployRequest {
-    /// The application's generation when the client read it, or 0 for a new one. The answer is 409 if another
-    /// deployment was submitted since, or is still running.
+    /// The generation that the client last read, or 0 for a new application. The request fails with 409 if
+    /// another deployment has been submitted since or is still running.
     pub generation: u64,
     /// The services to create or update, by key.
     pub services: BTreeMap<String, Component>,
@@ -20,55 +21,56 @@ pub struct DeployRequest {
     pub remove_first: Vec<String>,
     /// The names of services to remove once the deployment has succeeded.
     pub remove_last: Vec<String>,
-    /// Whether the secrets and configs that nothing needs any more are removed, if the deployment changes a service.
+    /// Whether to remove unused secrets and configs if the deployment changes a service.
     pub prune: bool,
     /// Records `services` as a release with this source, such as a directory or a commit.
     pub release_source: Option<String>,
-    /// The release that `services` come from. Each network, secret and config that they name must be the one that the
-    /// release had, or have the same owner.
+    /// The release being rolled back to. Each network, secret and config that the services refer to must be
+    /// the one that the release used, or have the same owner.
     pub rollback_to: Option<u64>,
-    /// Whether the sources of bind mounts are paths on the manager that gets this request. New ones are then pinned to it.
+    /// Whether bind mount sources are paths on the manager that receives this request. If so, new bind mounts
+    /// are pinned to that node.
     pub has_local_paths: bool,
-    /// After this many seconds, the deployment fails if it has not finished.
+    /// Deployment timeout in seconds.
     pub timeout: Option<u64>,
-    /// Becomes the application's secret key, if it has none.
+    /// Secret key to use if the application does not have one yet.
     pub secret_key: SecretKey,
-    /// Only in a dry run: networks that the client will create first, unless they exist.
+    /// Networks that the client will create beforehand if they are missing (dry run only).
     pub networks: Vec<NetworkSpec>,
-    /// Only in a dry run: secrets that the client will create first.
+    /// Secrets that the client will create beforehand (dry run only).
     pub secrets: Vec<DataSpec>,
-    /// Only in a dry run: configs that the client will create first.
+    /// Configs that the client will create beforehand (dry run only).
     pub configs: Vec<DataSpec>,
 }
 
-/// What a deployment, or its dry run, changes.
+/// The changes planned by a deployment or dry run.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeployResponse {
     /// The generation of the new deployment; 0 for a dry run.
     pub generation: u64,
-    /// The number of its release, if it has one.
+    /// Release number, if the deployment records a release.
     pub release: Option<u64>,
-    /// What will happen to each service, by key.
+    /// Planned change for each service, by key.
     pub services: BTreeMap<String, ServiceChange>,
     /// Whether published ports move between services.
     pub moves_ports: bool,
-    /// Settings that have no effect.
+    /// Warnings about ignored settings.
     pub warnings: Vec<String>,
 }
 
-/// What a deployment does with a service.
+/// The change that a deployment makes to a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "Action", content = "Diff", rename_all = "lowercase")]
 pub enum ServiceChange {
-    /// Nothing.
+    /// The service is unchanged.
     #[default]
     Keep,
-    /// It replaces the tasks, but the spec is unchanged.
+    /// The tasks are replaced, but the spec is unchanged.
     Restart,
-    /// It creates the service.
+    /// The service is created.
     Create,
-    /// It changes these settings. Only a dry run lists them.
+    /// The service is updated. The changed settings are listed only in a dry run.
     Update(Vec<FieldChange>),
 }
 

@@ -1,18 +1,20 @@
-//! Compares a stored service spec with the one that a deployment wants.
+//! Comparison of stored service specs with a deployment's desired specs.
 
 use super::{LABEL_NEEDS, LABEL_SCALE};
 use gantry_model::job::{JobSpec, ResidentTrigger};
 use gantry_model::service::{ServiceSpec, TaskResources, TaskSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Whether the service must be created anew, because its mode differs.
+/// Returns whether the modes differ, in which case the service must be recreated.
 pub fn is_other_mode(stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     std::mem::discriminant(&stored.mode) != std::mem::discriminant(&wanted.mode)
 }
 
-/// Whether a service needs no write. The whole spec is compared, because `docker service update` does not change the
-/// hash label. `network_id` resolves the name or id of a network, because a stored spec has ids where `wanted` may
-/// have names.
+/// Returns whether the stored spec already matches `wanted`.
+///
+/// The entire spec is compared, because `docker service update` does not change the hash label. `network_id`
+/// resolves a network name or ID to its ID, because stored specs contain IDs while `wanted` may contain
+/// names.
 pub fn is_unchanged(stored: &ServiceSpec, wanted: &ServiceSpec, network_id: impl Fn(&str) -> String) -> bool {
     if network_aliases(stored, &network_id) != network_aliases(wanted, &network_id) {
         return false;
@@ -20,7 +22,7 @@ pub fn is_unchanged(stored: &ServiceSpec, wanted: &ServiceSpec, network_id: impl
     let (stored, mut wanted) = (normalized(without_added_labels(stored, wanted)), normalized(wanted.clone()));
     let ports = wanted.endpoint_spec.iter_mut().flat_map(|endpoint| &mut endpoint.ports);
     for (port, chosen) in ports.zip(stored.ports()) {
-        // A service keeps the port that it got from a range.
+        // A service keeps the port that it was assigned from a range.
         if port.last_port.is_some_and(|last| (port.published_port..=last).contains(&chosen.published_port)) {
             (port.published_port, port.last_port) = (chosen.published_port, None);
         }
@@ -28,7 +30,8 @@ pub fn is_unchanged(stored: &ServiceSpec, wanted: &ServiceSpec, network_id: impl
     stored == wanted
 }
 
-/// Returns the aliases by network id. Validation merges duplicates, and Docker's client sorts networks and aliases.
+/// Returns the aliases by network ID. Validation merges duplicates, and Docker's client sorts networks and
+/// aliases.
 fn network_aliases(
     spec: &ServiceSpec,
     network_id: impl Fn(&str) -> String,
@@ -71,16 +74,17 @@ pub fn without_added_labels(stored: &ServiceSpec, wanted: &ServiceSpec) -> Servi
     spec
 }
 
-/// Removes what the managers fill in, and gives equivalent values the same form.
+/// Clears the fields that managers fill in and canonicalizes equivalent values.
 fn normalized(mut spec: ServiceSpec) -> ServiceSpec {
-    // These are no settings of the service. For example, the same files may be deployed from another directory.
+    // These labels are not service settings. For example, the same files may be deployed from another
+    // directory.
     spec.labels.retain(|key, _| {
         !key.starts_with("com.docker.compose.project.") && key != LABEL_NEEDS && key != LABEL_SCALE
     });
     spec.networks = None;
     spec.endpoint_spec.get_or_insert_default().mode.get_or_insert_default();
     for config in spec.update_config.iter_mut().chain(&mut spec.rollback_config) {
-        // Docker's client writes it back as a 32-bit float.
+        // The Docker CLI round-trips this value through a 32-bit float.
         config.max_failure_ratio = f64::from(config.max_failure_ratio as f32);
     }
     let job = JobSpec::from_service(&spec).ok().flatten();

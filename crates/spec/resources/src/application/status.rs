@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ApplicationStatus {
-    /// Oldest first. A few are kept, so that a client still finds its result after the next one was submitted.
+    /// Recent deployments, oldest first. Several are retained so that a client can still find its result
+    /// after a newer one is submitted.
     pub deployments: Vec<DeploymentStatus>,
 }
 
@@ -24,8 +25,8 @@ impl ApplicationStatus {
         self.deployments.last().filter(|deployment| deployment.state == DeploymentState::Running)
     }
 
-    /// Cancels the deployment in progress, and returns whether there was one. It writes no more services; updates
-    /// of services that have begun continue.
+    /// Cancels the deployment in progress and returns whether there was one. No further services are written,
+    /// but service updates that have already started continue.
     pub fn cancel(&mut self, user: &str) -> bool {
         let running =
             self.deployments.last_mut().filter(|deployment| deployment.state == DeploymentState::Running);
@@ -39,14 +40,14 @@ impl ApplicationStatus {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DeploymentState {
-    /// The managers are working on it.
+    /// The deployment is in progress.
     #[default]
     Running,
-    /// All services run, or have completed.
+    /// All services are running or have completed.
     Succeeded,
     /// A service failed, or the deadline passed.
     Failed,
-    /// A user cancelled it, or its submitter was removed or disabled.
+    /// The deployment was canceled by a user, or its submitter was removed or disabled.
     Cancelled,
 }
 
@@ -66,52 +67,52 @@ impl DeploymentState {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
-    /// Services give up the ports that move.
+    /// Services release the ports that are moving.
     #[default]
     ReleasePorts,
-    /// Once those ports are free, services get them, and obsolete services are removed.
+    /// The released ports are assigned to their new services, and obsolete services are removed.
     AcquirePorts,
     /// Services are written in dependency order.
     Services,
 }
 
-/// The status of one deployment. Services are named by their keys.
+/// The status of one deployment. Services are identified by their Compose keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeploymentStatus {
-    /// Its number within the application, from 1.
+    /// Sequence number within the application, starting at 1.
     pub generation: u64,
-    /// Who submitted it.
+    /// User who submitted the deployment.
     pub user: String,
-    /// When it was submitted.
+    /// Submission time.
     #[schemars(with = "gantry_model::time::Time")]
     pub started_at: Timestamp,
-    /// The release that it deploys. A deployment of only some services has none.
+    /// Release being deployed. Unset for a partial deployment.
     pub release: Option<u64>,
-    /// Whether and how it has ended.
+    /// Current or final state.
     pub state: DeploymentState,
     /// The current or last step.
     pub stage: Stage,
-    /// The services whose dependencies were met, and that have the desired spec since then.
+    /// Services whose dependencies were met and whose desired spec has been applied.
     pub applied: BTreeSet<String>,
-    /// Those of them that were created or updated.
+    /// The subset of applied services that were created or updated.
     pub changed: BTreeSet<String>,
-    /// The state of each service. The store has it only once the deployment has ended.
+    /// Progress of each service. Persisted only after the deployment finishes.
     pub progress: BTreeMap<String, Progress>,
-    /// The hostnames of nodes that are down, if a global service is therefore incomplete.
+    /// Hostnames of down nodes that leave a global service incomplete.
     pub down_nodes: Vec<String>,
     /// The services that failed.
     pub failures: Vec<Failure>,
-    /// Services that do not run because a dependency failed.
+    /// Services that were not started because a dependency failed.
     pub not_started: Vec<String>,
     /// Services that keep their old version because a dependency failed.
     pub not_updated: Vec<String>,
-    /// Why it ended without success, if no single service is the cause.
+    /// Error message for a failure that no single service caused.
     pub error: String,
 }
 
 impl DeploymentStatus {
-    /// Returns why it ended without success, in one line, or else an empty string.
+    /// Returns a one-line summary of why the deployment did not succeed, or an empty string.
     pub fn reason(&self) -> String {
         let failures =
             self.failures.iter().map(|failure| format!("service {}: {}", failure.service, failure.reason));
@@ -119,13 +120,13 @@ impl DeploymentStatus {
     }
 }
 
-/// The state of a service, for people.
+/// Human-readable deployment progress for one service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Progress {
-    /// A few words, such as `waits for db`.
+    /// Short status message, such as the dependency being waited for.
     pub message: String,
-    /// Whether there is nothing left to wait for.
+    /// Whether the service has reached its final state in this deployment.
     pub done: bool,
 }
 
@@ -133,12 +134,12 @@ pub struct Progress {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Failure {
-    /// Its key.
+    /// Compose service key.
     pub service: String,
-    /// Why.
+    /// Error message.
     pub reason: String,
-    /// The task whose logs may say more, or an empty id.
+    /// Task whose logs may have more details; empty if there is none.
     pub task: gantry_model::id::TaskId,
-    /// Whether its previous version runs.
+    /// Whether the service is running its previous version.
     pub rolled_back: bool,
 }
