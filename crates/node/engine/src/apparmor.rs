@@ -1,4 +1,4 @@
-//! AppArmor: the engine's own profile, and the choice of a container's (apparmor.d(5)).
+//! AppArmor support: the default profile and per-container profile selection (see apparmor.d(5)).
 
 use crate::error::{Result, io, parameter};
 use gantry_model::container::Security;
@@ -8,14 +8,14 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-/// The name of the engine's profile.
 const DEFAULT_PROFILE: &str = "gantry-default";
 const UNCONFINED: &str = "unconfined";
 const PARSERS: [&str; 3] = ["/usr/sbin/apparmor_parser", "/sbin/apparmor_parser", "/usr/bin/apparmor_parser"];
 const LOADED_PROFILES_PATH: &str = "/sys/kernel/security/apparmor/profiles";
 
-/// A container may use its files and its network. It may not mount, touch processes with other profiles, or change the kernel
-/// through /proc and /sys, even with the capabilities for it. Parameters of its own namespaces and cgroups stay writable.
+/// Rules of the default profile. They allow file and network access. Regardless of capabilities, they deny
+/// mounts, access to processes under other profiles, and changes to the kernel through /proc and /sys. The
+/// container's own namespace and cgroup parameters stay writable.
 const RULES: &str = "
   file,
   capability,
@@ -40,7 +40,7 @@ const RULES: &str = "
   deny /sys/{firmware,kernel/security,devices/virtual/powercap}/** rwlk,
 ";
 
-/// The program that loads profiles, if this engine can use AppArmor.
+/// Returns the path of `apparmor_parser`, or `None` if the engine cannot use AppArmor.
 fn parser() -> Option<&'static str> {
     static PARSER: OnceLock<Option<&str>> = OnceLock::new();
     *PARSER.get_or_init(|| {
@@ -49,12 +49,16 @@ fn parser() -> Option<&'static str> {
     })
 }
 
-/// Whether containers get profiles.
+/// Returns whether the engine confines containers with AppArmor.
 pub fn is_enabled() -> bool {
     parser().is_some()
 }
 
-/// The name of a container's profile; empty without AppArmor.
+/// Returns the name of a container's AppArmor profile, or an empty string if AppArmor is disabled.
+///
+/// # Errors
+///
+/// Returns an error if a custom profile is requested but AppArmor is disabled.
 pub fn profile(security: &Security) -> Result<String> {
     let name = match security.options.apparmor.as_deref() {
         None if security.privileged => UNCONFINED,
@@ -68,13 +72,13 @@ pub fn profile(security: &Security) -> Result<String> {
     }
 }
 
-/// What the runtime is told of a profile.
+/// Returns the profile name to pass to the OCI runtime, or `None` if the container is unconfined.
 pub(crate) fn for_runtime(profile: &str) -> Option<String> {
     (!matches!(profile, "" | UNCONFINED)).then(|| profile.to_owned())
 }
 
-/// Makes sure that the kernel has a profile. The engine's own replaces that of an earlier version, and comes back if the
-/// host's tools have removed it. Blocks.
+/// Ensures that `profile` is loaded in the kernel. The default profile is reloaded on first use, to replace
+/// an older version, and whenever host tools have unloaded it. Blocking.
 pub(crate) fn ensure(profile: &str) -> Result<()> {
     static IS_CURRENT: Mutex<bool> = Mutex::new(false);
     let Some(parser) = parser().filter(|_| profile != UNCONFINED) else { return Ok(()) };
@@ -84,7 +88,7 @@ pub(crate) fn ensure(profile: &str) -> Result<()> {
         loaded.lines().any(|line| line.rsplit_once(" (").is_some_and(|(name, _)| name == profile));
     if profile != DEFAULT_PROFILE && !is_loaded {
         return Err(parameter(format!(
-            "apparmor={profile}: the kernel has no such profile; load it with apparmor_parser"
+            "apparmor={profile}: no such profile is loaded; load it with apparmor_parser"
         )));
     }
     if profile == DEFAULT_PROFILE && !(is_loaded && *is_current) {
@@ -95,7 +99,7 @@ pub(crate) fn ensure(profile: &str) -> Result<()> {
 }
 
 fn load(parser: &str) -> std::io::Result<()> {
-    // If the engine has a profile itself, it must still be able to stop containers.
+    // An engine that is itself confined must still be able to signal containers.
     let own = std::fs::read_to_string("/proc/self/attr/apparmor/current").unwrap_or_default();
     let own = own.rsplit_once(" (").map_or(UNCONFINED, |(name, _)| name);
     let text = format!(

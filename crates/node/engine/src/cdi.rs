@@ -1,8 +1,8 @@
-//! Devices that their vendors describe in files: the Container Device Interface, versions 0.3 to 1.1
+//! Container Device Interface (CDI) support, versions 0.3 to 1.1
 //! (<https://github.com/cncf-tags/container-device-interface>).
 //!
-//! The files belong to the host's administrator. They are read at each use, because vendors' services write
-//! them again when devices come and go.
+//! The host administrator manages the spec files. They are reread on every use because vendor services
+//! regenerate them when devices are added or removed.
 
 mod edits;
 #[cfg(test)]
@@ -21,7 +21,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// One file. A key that is unknown spoils it, as for the specification's own library: a device would lack something.
+/// A CDI spec file. As in the reference library, an unknown key invalidates the file, because ignoring it
+/// could leave a device partly configured.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct File {
@@ -29,11 +30,11 @@ struct File {
     _version: IgnoredAny,
     #[serde(default, rename = "annotations")]
     _annotations: IgnoredAny,
-    /// `vendor.com/class`.
+    /// Device kind in the form `vendor.com/class`.
     kind: String,
     #[serde(default)]
     devices: Vec<Device>,
-    /// What every container with one of the devices needs.
+    /// Edits applied to every container that uses a device from this file.
     #[serde(default)]
     container_edits: Edits,
 }
@@ -48,13 +49,13 @@ struct Device {
     container_edits: Edits,
 }
 
-/// Where a device is described.
+/// Location of a device definition.
 struct DeviceEntry {
     file: Rc<File>,
     index: usize,
-    /// The number of its folder. Later folders go first.
+    /// Index of the spec directory. Later directories take precedence.
     dir: usize,
-    /// Whether another file of the folder describes the same device.
+    /// Whether another file in the same directory defines the same device.
     is_double: bool,
 }
 
@@ -68,15 +69,15 @@ impl DeviceEntry {
     }
 }
 
-/// All devices that files describe.
+/// All devices defined in CDI spec files.
 pub(crate) struct Devices {
     entries: BTreeMap<String, DeviceEntry>,
-    /// Files that can't be used, with the reason.
+    /// One error message per unusable spec file.
     faults: Vec<String>,
 }
 
 impl Devices {
-    /// Reads the files in these folders. A folder that is not there has none.
+    /// Reads the spec files in `dirs`, skipping directories that do not exist.
     pub fn read(dirs: &[PathBuf]) -> Self {
         let mut devices = Self { entries: BTreeMap::new(), faults: Vec::new() };
         for (number, dir) in dirs.iter().enumerate() {
@@ -99,38 +100,39 @@ impl Devices {
         }
     }
 
-    /// The devices that one file describes, in the order of their names.
+    /// Returns the devices without conflicting definitions, sorted by name.
     fn described(&self) -> impl Iterator<Item = (claims::Device, &DeviceEntry)> {
         let single = self.entries.iter().filter(|(_, place)| !place.is_double);
         single.map(|(name, place)| (place.device(name), place))
     }
 
-    /// Those of them whose nodes are there.
+    /// Returns the devices whose device nodes exist on the host.
     fn present(&self) -> impl Iterator<Item = claims::Device> {
         self.described().filter(|(_, place)| place.edits().missing().is_none()).map(|(device, _)| device)
     }
 
-    /// The whole names of the devices that are there, in order.
+    /// Returns the sorted, fully qualified names of the devices present on the host.
     pub fn names(&self) -> Vec<String> {
         self.present().map(|device| device.name).collect()
     }
 
-    /// The files that can't be used, and the devices that can't because two files describe them.
+    /// Returns an error message for each unusable spec file and each device with conflicting definitions.
     pub fn faults(&self) -> impl Iterator<Item = String> {
         let double = self.entries.iter().filter(|(_, place)| place.is_double);
         self.faults
             .iter()
             .cloned()
-            .chain(double.map(|(name, _)| format!("{name} is described twice in one folder")))
+            .chain(double.map(|(name, _)| format!("{name} is defined twice in the same directory")))
     }
 
-    /// Each device once, with all its names.
+    /// Returns one view per physical device, listing all of its names.
     pub fn views(&self, claims: &[Claim]) -> Vec<DeviceView> {
         let mut all: Vec<(claims::Device, DeviceView)> = Vec::new();
         for (device, place) in self.described().filter(|(device, _)| !device.name.ends_with("=all")) {
             if let Some((_, view)) = all.iter_mut().find(|(other, _)| other.overlaps(&device)) {
                 view.names.push(device.name);
-                // Numbers move up when a device goes. A serial number stays, and is longer.
+                // Indexes shift when a device is removed, so prefer the serial number, which is the longer
+                // name.
                 view.names.sort_by_key(|name| std::cmp::Reverse(name.len()));
                 continue;
             }
@@ -142,13 +144,15 @@ impl Devices {
         all.into_iter().map(|(_, view)| view).collect()
     }
 
-    /// Changes a container's configuration so that it has these devices.
+    /// Adds the named devices to an OCI spec.
     pub fn give(&self, names: &[String], spec: &mut oci::Spec) -> Result<()> {
         let mut done: Vec<*const File> = Vec::new();
         for name in names {
             let Some(place) = self.entries.get(name) else { continue };
             let edit = |edits: &Edits, spec: &mut oci::Spec| {
-                edits.apply(spec).map_err(|reason| parameter(format!("add the device {name}: {reason}")))
+                edits
+                    .apply(spec)
+                    .map_err(|reason| parameter(format!("failed to add device {name}: {reason}")))
             };
             if !done.contains(&Rc::as_ptr(&place.file)) {
                 done.push(Rc::as_ptr(&place.file));
@@ -159,7 +163,7 @@ impl Devices {
         Ok(())
     }
 
-    /// The devices that meet requests, without those that others have reserved.
+    /// Selects devices that satisfy `requests`, excluding those reserved by other containers.
     pub fn choose(&self, requests: &[DeviceRequest], others: &[&Claim]) -> Result<Vec<claims::Device>> {
         let reserved =
             || others.iter().flat_map(|claim| claim.reserved.iter().map(move |held| (claim, held)));
@@ -169,7 +173,7 @@ impl Devices {
         let mut chosen: Vec<claims::Device> = Vec::new();
         for request in requests {
             let found = request.choose(&names).map_err(|reason| {
-                // If it would be met without the others, they are the reason.
+                // Report a conflict only if the request could be satisfied without the reservations.
                 if request.choose(&self.names()).is_err() {
                     let described: Vec<String> = self.described().map(|(device, _)| device.name).collect();
                     let is_gone = request.choose(&described).is_ok();
@@ -188,7 +192,7 @@ impl Devices {
         Ok(chosen)
     }
 
-    /// The devices of these names, if no other container has them.
+    /// Resolves `names` for exclusive use. Fails if another container uses one of the devices.
     pub fn reserve(&self, names: &[String], others: &[&Claim]) -> Result<Vec<claims::Device>> {
         let requests: Vec<DeviceRequest> = names.iter().map(|name| DeviceRequest::named(name)).collect();
         let devices = self.choose(&requests, others)?;
@@ -201,17 +205,17 @@ impl Devices {
         Ok(devices)
     }
 
-    /// The error for a request that nothing meets, with all that may be its cause.
+    /// Builds the error for an unsatisfiable request, listing all possible causes.
     fn unresolved_error(&self, reason: &str) -> Error {
         let gone = self.described().filter_map(|(device, place)| {
-            Some(format!("{} is described, but {} is gone", device.name, place.edits().missing()?))
+            Some(format!("{} is defined, but {} does not exist", device.name, place.edits().missing()?))
         });
         let causes: String = gone.chain(self.faults()).map(|cause| format!("; {cause}")).collect();
         parameter(format!("{reason}{causes}"))
     }
 }
 
-/// The files of a folder that describe devices, in order.
+/// Returns the sorted paths of the spec files in `dir`.
 fn files_in(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let describes = |path: &PathBuf| path.extension().is_some_and(|end| end == "json" || end == "yaml");
@@ -220,19 +224,19 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Why a CDI specification file can't be used.
+/// An error from reading a CDI spec file.
 #[derive(Debug, thiserror::Error)]
 enum FileError {
     #[error(transparent)]
     Read(std::io::Error),
-    /// The lines after the first only show the place in the file.
+    /// Displays only the first line, since the rest is a source snippet.
     #[error("{}", .0.to_string().lines().next().unwrap_or_default())]
     Syntax(Box<serde_saphyr::Error>),
-    #[error("the kind {0:?} is not of the form vendor.com/class")]
+    #[error("invalid kind {0:?}: expected vendor.com/class")]
     Kind(String),
 }
 
-/// JSON is YAML, too.
+/// Parses a spec file. The YAML parser also handles JSON.
 fn read(path: &Path) -> std::result::Result<File, FileError> {
     let text = std::fs::read_to_string(path).map_err(FileError::Read)?;
     let file: File = serde_saphyr::from_str(&text).map_err(|error| FileError::Syntax(Box::new(error)))?;

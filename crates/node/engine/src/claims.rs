@@ -1,5 +1,5 @@
-//! Claims: what running containers have of the things that a node has only once, such as devices. A claim is written into the
-//! run's folder before the process exists, so a later engine finds it.
+//! Tracks the claims of running containers on node-wide resources such as devices. A claim is written to the
+//! run directory before the process starts, so it survives an engine restart.
 
 use crate::error::{Result, io};
 use gantry_model::id::ContainerId;
@@ -10,17 +10,18 @@ use std::path::Path;
 
 const FILE: &str = "claim.json";
 
-/// A device as it was described when a container got it.
+/// A snapshot of a device definition, taken when the device was assigned to a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Device {
-    /// Its whole name.
+    /// Fully qualified CDI name.
     pub name: String,
-    /// Its own nodes on the host.
+    /// Host paths of the device's own nodes.
     pub nodes: BTreeSet<String>,
 }
 
 impl Device {
-    /// Whether one is the other, or a part of it. One common node is not enough: all GPUs of AMD have /dev/kfd.
+    /// Returns whether the devices are identical or one contains the other. Sharing a single node is not
+    /// enough: all AMD GPUs use /dev/kfd.
     pub fn overlaps(&self, other: &Device) -> bool {
         let includes = |whole: &Device, part: &Device| {
             let is_all = whole.name.strip_suffix("=all").is_some_and(|kind| part.kind() == kind);
@@ -29,27 +30,27 @@ impl Device {
         self.name == other.name || includes(self, other) || includes(other, self)
     }
 
-    /// `vendor.com/class`.
+    /// Returns the `vendor.com/class` part of the name.
     pub fn kind(&self) -> &str {
         self.name.split('=').next().unwrap_or_default()
     }
 }
 
-/// What one run has.
+/// The resources held by one run of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Claim {
-    /// The container's name at its start.
+    /// Name of the container when it started.
     pub holder: String,
-    /// Devices that others may have, too.
+    /// Devices that other containers may also use.
     pub shared: Vec<Device>,
-    /// Devices that nobody else may have.
+    /// Devices reserved for exclusive use.
     pub reserved: Vec<Device>,
-    /// What its root is on the host, if its ids are shifted.
+    /// Host UID of the container's root user, if IDs are remapped.
     pub root: Option<u32>,
 }
 
-/// The claims of all runs, by container id.
+/// The claims of all running containers, by container ID.
 #[derive(Debug, Default)]
 pub(crate) struct Claims(Mutex<BTreeMap<ContainerId, Claim>>);
 
@@ -58,8 +59,8 @@ impl Claims {
         self.0.lock()
     }
 
-    /// Adds to the claim of a run whose folder is `dir`. `decide` also gets those of the others, which stay as they are
-    /// meanwhile.
+    /// Updates a container's claim and saves it in the run directory `dir`. `decide` also receives all other
+    /// claims, which cannot change during the call.
     pub fn add<T>(
         &self,
         (id, name): (&ContainerId, &str),
@@ -78,23 +79,24 @@ impl Claims {
         Ok(decided)
     }
 
-    /// Takes up the claim that an earlier engine has written. Half a file belongs to a start that got no process.
+    /// Restores a claim after an engine restart. A truncated file is ignored, since it means that the process
+    /// never started.
     pub fn resume(&self, id: &ContainerId, dir: &Path) {
         let claim = std::fs::read(dir.join(FILE)).ok().and_then(|text| serde_json::from_slice(&text).ok());
         self.lock().extend(claim.map(|claim| (id.clone(), claim)));
     }
 
-    /// Ends the claim of a run.
+    /// Releases a container's claim.
     pub fn release(&self, id: &ContainerId) {
         self.lock().remove(id);
     }
 
-    /// What the root of a run is on the host, if its ids are shifted.
+    /// Returns the host UID of the container's root user, if IDs are remapped.
     pub fn root_of(&self, id: &ContainerId) -> Option<u32> {
         self.lock().get(id)?.root
     }
 
-    /// All claims.
+    /// Returns a snapshot of all claims.
     pub fn all(&self) -> Vec<Claim> {
         self.lock().values().cloned().collect()
     }

@@ -1,4 +1,4 @@
-//! The engine's configuration: its folders, its runtimes, and the defaults for containers.
+//! Engine configuration: directories, runtimes and container defaults.
 
 use gantry_linux::userns::IdMap;
 use gantry_model::container::{CgroupNamespace, Dns, IpcMode, SecurityOptions, Ulimit};
@@ -10,25 +10,26 @@ use std::path::PathBuf;
 pub enum RuntimeKind {
     /// `gantry-runtime`: the monitor itself creates the container.
     Own,
-    /// runc, crun or another runtime with runc's command line. Our monitor calls it.
+    /// runc, crun or another runtime with a runc-compatible CLI, invoked by the monitor.
     External,
 }
 
-/// One configured OCI runtime.
+/// A configured OCI runtime.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuntimeEntry {
-    /// The executable.
+    /// Path of the runtime executable.
     pub path: PathBuf,
-    /// How the monitor controls it.
+    /// How the monitor controls the runtime.
     pub kind: RuntimeKind,
 }
 
 /// The configuration for opening an engine.
 #[derive(Debug, Clone)]
 pub struct EngineConfig {
-    /// Durable state: records, logs, volumes, container files.
+    /// Directory for persistent state: records, logs, volumes and container files.
     pub data_dir: PathBuf,
-    /// State that ends with a reboot: monitors' folders, runtime roots, mount points.
+    /// Directory for state that does not survive a reboot: monitor directories, runtime roots and mount
+    /// points.
     pub run_dir: PathBuf,
     /// The `gantry-runtime` executable, which is the monitor for every runtime.
     pub monitor: PathBuf,
@@ -36,9 +37,9 @@ pub struct EngineConfig {
     pub runtimes: BTreeMap<String, RuntimeEntry>,
     /// Name of the default runtime.
     pub default_runtime: String,
-    /// Static executable for `--init`; `None`: `gantry-runtime init`.
+    /// Static executable for `--init`. `None` uses `gantry-runtime init`.
     pub init_binary: Option<PathBuf>,
-    /// The executable of criu, for moves.
+    /// Path of the `criu` executable, used for live migration.
     pub criu: PathBuf,
     /// Whether containers get an init process by default.
     pub default_init: bool,
@@ -46,7 +47,8 @@ pub struct EngineConfig {
     pub cgroup_parent: String,
     /// Default log driver of containers.
     pub default_log_driver: String,
-    /// Default options of that driver, and of the cache of all drivers. Those of files are the next three.
+    /// Default options for the default log driver and for every driver's local cache. File rotation defaults
+    /// are separate fields.
     pub default_log_options: BTreeMap<String, String>,
     /// Default size in bytes after which a log is rotated; 0 means never.
     pub default_log_max_size: u64,
@@ -56,41 +58,41 @@ pub struct EngineConfig {
     pub default_log_compress: bool,
     /// Default ulimits of containers.
     pub default_ulimits: Vec<Ulimit>,
-    /// Default security options, which those of a container override.
+    /// Default security options. Containers can override them.
     pub default_security: SecurityOptions,
     /// Default IPC mode of containers.
     pub default_ipc: IpcMode,
-    /// Default cgroup namespace of containers; `None`: it depends on the host's cgroup version.
+    /// Default cgroup namespace mode. `None` selects it based on the host's cgroup version.
     pub default_cgroup_namespace: Option<CgroupNamespace>,
-    /// The addresses of `host-gateway` in /etc/hosts, one in each family; empty: the host's own in the network
-    /// `bridge`.
+    /// Addresses of `host-gateway` in /etc/hosts, one per address family. If empty, the host's addresses on
+    /// the `bridge` network are used.
     pub host_gateways: Vec<std::net::IpAddr>,
-    /// Default DNS settings of containers. Without servers, the node's are used.
+    /// Default DNS settings. If no servers are set, containers use the node's servers.
     pub default_dns: Dns,
     /// Default size of /dev/shm in bytes.
     pub default_shm_size: u64,
     /// Default number of seconds between stop signal and SIGKILL.
     pub default_stop_timeout: u64,
-    /// Folders of files in which vendors describe devices (Container Device Interface). Later ones go first.
+    /// Directories of Container Device Interface (CDI) spec files. Later directories take precedence.
     pub device_dirs: Vec<PathBuf>,
-    /// The ids of containers that ask for nothing else; `None`: those of the engine.
+    /// Default UID and GID mapping for containers. `None` disables remapping.
     pub remap: Option<IdMap>,
-    /// Whether it may make cgroups. An engine without root may need to do without.
+    /// Whether the engine can create cgroups. May be false in rootless mode.
     pub has_cgroups: bool,
-    /// Whether containers get labels of SELinux. The kernel must have it.
+    /// Whether to assign SELinux labels to containers. Requires kernel support.
     pub selinux: bool,
-    /// The socket of the node's API, for containers that are given it.
+    /// Path of the node's API socket, for containers that are granted access to it.
     pub api_socket: Option<PathBuf>,
-    /// The plug-ins of the node.
+    /// The node's plugin registry.
     pub plugins: gantry_plugin::Plugins,
-    /// Whether restart policies start containers now. If not, the next engine starts them.
+    /// Whether to apply restart policies. If false, restarts are deferred until the engine is next opened.
     pub restarts: bool,
-    /// Name of this engine in its events (Docker: `daemon` events), usually the host name.
+    /// Engine name reported in `daemon` events, usually the hostname.
     pub name: String,
 }
 
 impl EngineConfig {
-    /// The default configuration with these two folders and this `gantry-runtime`.
+    /// Creates a default configuration. `monitor` is the path of `gantry-runtime`.
     pub fn new(
         data_dir: impl Into<PathBuf>,
         run_dir: impl Into<PathBuf>,
@@ -133,7 +135,7 @@ impl EngineConfig {
     }
 }
 
-/// Name of our own runtime among the configured ones.
+/// Name of the built-in runtime.
 pub const BUILTIN_RUNTIME: &str = "gantry-runtime";
-/// All names of our own runtime. Existing files call an engine's built-in runtime by Docker's names.
+/// Names that select the built-in runtime. Docker's names are included for compatibility with existing files.
 pub const BUILTIN_RUNTIME_NAMES: [&str; 3] = [BUILTIN_RUNTIME, "io.containerd.runc.v2", "runc"];

@@ -1,8 +1,7 @@
-//! One container in memory: its record, its present run, and the state that others wait for.
+//! In-memory state of a container: its record, current run and observable lifecycle state.
 //!
-//! Every change to what a container does (start, recording a stop, exit, removal) holds `operation`. Nobody
-//! holds it while waiting for a process to end. The record's own lock is held only for reading or changing
-//! fields.
+//! Every lifecycle transition (start, stop, exit, removal) holds the `operation` lock, but never while
+//! waiting for a process to exit. The record lock is held only to read or write fields.
 
 pub(crate) mod state;
 
@@ -20,18 +19,18 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The part of a container's state that others can wait for.
+/// The container state that waiters can observe.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LifecycleState {
-    /// Number of ended runs.
+    /// Number of times the container has exited.
     pub exits: u64,
-    /// Its process exists.
+    /// Whether the container's process exists.
     pub running: bool,
-    /// It is waiting to be started again.
+    /// Whether a restart is pending.
     pub restarting: bool,
-    /// It was removed.
+    /// Whether the container has been removed.
     pub removed: bool,
-    /// How the last run ended.
+    /// Exit status of the last run.
     pub exit: Exit,
 }
 
@@ -40,23 +39,23 @@ pub(crate) struct LifecycleState {
 pub(crate) struct RestartState {
     /// Cancels the pending start.
     pub pending: Option<CancellationToken>,
-    /// The last pause, from which the next one follows.
+    /// Previous backoff delay, used to compute the next one.
     pub last_backoff: Option<Duration>,
 }
 
-/// One container.
+/// A container's in-memory state.
 pub(crate) struct Container {
     pub id: ContainerId,
-    /// Held during a change of the container, so that there is one at a time.
+    /// Serializes lifecycle operations on the container.
     pub operation: tokio::sync::Mutex<()>,
     record: Mutex<Record>,
     run: Mutex<Option<Run>>,
     pub life: watch::Sender<LifecycleState>,
-    /// Clients that attached before the start.
+    /// Clients that attached before the container started.
     pub pending: Mutex<Vec<Client>>,
     pub restart: Mutex<RestartState>,
     pub execs: Mutex<BTreeSet<ExecId>>,
-    /// Set while the user restarts the container, so that its end does not remove it.
+    /// Set during a user-requested restart to suppress auto-removal.
     pub keep: watch::Sender<bool>,
 }
 
@@ -67,7 +66,7 @@ impl std::fmt::Debug for Container {
 }
 
 impl Container {
-    /// A container that does not run, from its record.
+    /// Creates the in-memory state from a record, with no current run.
     pub fn new(record: Record) -> Self {
         let exit = Exit { code: record.state.exit_code, error: None };
         Self {
@@ -83,17 +82,17 @@ impl Container {
         }
     }
 
-    /// The record, for reading or changing some fields at once.
+    /// Locks and returns the record.
     pub fn record(&self) -> MutexGuard<'_, Record> {
         self.record.lock()
     }
 
-    /// The present run.
+    /// Returns the current run, if any.
     pub fn run(&self) -> Option<Run> {
         self.run.lock().clone()
     }
 
-    /// Sets or clears the present run.
+    /// Replaces the current run and cancels the tasks of the previous one.
     pub fn set_run(&self, run: Option<Run>) {
         let old = std::mem::replace(&mut *self.run.lock(), run);
         if let Some(old) = old {
@@ -101,17 +100,17 @@ impl Container {
         }
     }
 
-    /// Its status.
+    /// Returns the container's status.
     pub fn status(&self) -> ContainerStatus {
         self.record().state.status
     }
 
-    /// Its name.
+    /// Returns the container's name.
     pub fn name(&self) -> String {
         self.record().name.clone()
     }
 
-    /// Moves the state machine, or returns why this is refused.
+    /// Applies a state transition. Fails if the current state does not allow it.
     pub fn step(&self, step: Step, operation: &'static str) -> Result<()> {
         let mut record = self.record();
         match state::next(record.state.status, step) {
@@ -133,7 +132,7 @@ impl Container {
         pending.map(|token| token.cancel()).is_some()
     }
 
-    /// Disconnects clients that wait for a start which will not come.
+    /// Disconnects clients that are waiting for the container to start.
     pub fn drop_pending(&self) {
         self.pending.lock().clear();
     }
@@ -151,7 +150,7 @@ impl Container {
             WaitCondition::NextExit => now.removed || now.exits > seen.exits,
             WaitCondition::Removed => now.removed,
         };
-        // An error means that the engine is closing. Then the last known exit is the best answer.
+        // An error means that the engine is closing, so return the last known exit status.
         let _ = life.wait_for(over).await;
         life.borrow().exit.clone()
     }

@@ -1,17 +1,17 @@
-//! Containers: their life from creation to removal, and the requests that only read them.
+//! Container lifecycle operations and queries.
 //!
-//! | module | what it holds |
+//! | Module | Responsibility |
 //! |---|---|
-//! | `create`, `launch`, `lifecycle`, `control`, `remove` | the life of a container, in this order |
-//! | `import` | a container that another engine has made |
-//! | `live_migration` | a running container that goes to another engine |
-//! | `reopen` | what a new engine does with the containers of a dead one |
-//! | `transient` | processes on a root file system that do not belong to a container |
-//! | `network`, `addresses`, `links`, `shared_sandbox` | their networks |
-//! | `environment`, `image_mounts`, `files`, `init_layer` | what a start prepares around a process |
-//! | `health`, `archive`, `observe` | health checks, copying files, statistics, images |
-//! | `merge`, `mounts`, `endpoints`, `restart`, `image_config`, `ps` | decisions, pure |
-//! | `exits` | the exit codes of containers that have just removed themselves |
+//! | `create`, `launch`, `lifecycle`, `control`, `remove` | Lifecycle stages, in order |
+//! | `import` | Importing containers from another engine |
+//! | `live_migration` | Migrating running containers between engines |
+//! | `reopen` | Recovering containers after an engine restart |
+//! | `transient` | Running a process on a rootfs without a persistent container |
+//! | `network`, `addresses`, `links`, `shared_sandbox` | Container networking |
+//! | `environment`, `image_mounts`, `files`, `init_layer` | Setup before a process starts |
+//! | `health`, `archive`, `observe` | Health checks, file copy, statistics, commit |
+//! | `merge`, `mounts`, `endpoints`, `restart`, `image_config`, `ps` | Pure decision logic |
+//! | `exits` | Exit codes of recently auto-removed containers |
 
 mod addresses;
 mod archive;
@@ -71,7 +71,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::watch;
 
-/// The containers of one engine. Cloning is cheap.
+/// Handle for managing an engine's containers. Cheap to clone.
 #[derive(Clone)]
 pub struct Containers {
     context: Arc<Context>,
@@ -90,7 +90,7 @@ impl std::fmt::Debug for Containers {
     }
 }
 
-/// A registered wait. It misses nothing that happens after its registration.
+/// A pending wait on a container. Observes every state change after its creation.
 #[derive(Debug)]
 pub struct Wait {
     life: watch::Receiver<LifecycleState>,
@@ -99,7 +99,11 @@ pub struct Wait {
 }
 
 impl Wait {
-    /// Waits until the condition is met.
+    /// Waits until the condition is met and returns the exit status.
+    ///
+    /// # Errors
+    ///
+    /// Currently never fails. If the engine closes, the last known exit status is returned.
     pub async fn done(self) -> Result<Exit> {
         Ok(Container::wait(self.life, &self.seen, self.condition).await)
     }
@@ -117,7 +121,7 @@ impl Containers {
         Self { context, index, volumes, sandboxes, processes, exits, former_addresses, shared_sandboxes }
     }
 
-    /// The exits of removed containers.
+    /// Locks the exit statuses of removed containers.
     fn exits(&self) -> MutexGuard<'_, Exits> {
         self.exits.lock()
     }
@@ -126,25 +130,30 @@ impl Containers {
         self.former_addresses.lock()
     }
 
-    /// A container by id, unique prefix of the id, or name.
+    /// Looks up a container by ID, unique ID prefix or name.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NoSuchContainer`] if nothing matches, or [`Error::Ambiguous`] if the prefix is not
+    /// unique.
     pub fn get(&self, reference: &str) -> Result<ContainerView> {
         Ok(self.view(&*self.index.find(reference)?))
     }
 
-    /// All containers, the newest first.
+    /// Returns all containers, newest first.
     pub fn list(&self) -> Vec<ContainerView> {
         let mut list: Vec<ContainerView> = self.each().collect();
         list.sort_by(|a, b| b.created.cmp(&a.created).then_with(|| a.id.cmp(&b.id)));
         list
     }
 
-    /// All containers in any order. Each is copied when its turn comes, so thousands need the memory of one.
+    /// Iterates over all containers in unspecified order. Views are built lazily to keep memory use low.
     pub fn each(&self) -> impl Iterator<Item = ContainerView> + Send + use<> {
         let this = self.clone();
         self.index.all().into_iter().map(move |container| this.view(&container))
     }
 
-    /// Finds a container by one of its labels. Copies only this one, however many containers there are.
+    /// Finds a container by label value, without cloning the other containers.
     pub fn labelled(&self, label: &str, value: &str) -> Option<ContainerView> {
         let has = |container: &&Arc<Container>| {
             container.record().spec.program.labels.get(label).is_some_and(|other| other == value)
@@ -152,8 +161,12 @@ impl Containers {
         self.index.all().iter().find(has).map(|container| self.view(container))
     }
 
-    /// The containers that match the filters, newest first. `all` includes those that do not run. `limit` is
-    /// the maximum number, and implies `all`.
+    /// Returns the containers that match `filters`, newest first. `all` includes stopped containers. `limit`
+    /// caps the number of results and implies `all`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a filter has an unknown name or an invalid value.
     pub fn list_filtered(
         &self,
         filters: &Filters,
@@ -167,7 +180,7 @@ impl Containers {
         Ok(list)
     }
 
-    /// The present data of a container.
+    /// Builds a snapshot of a container.
     fn view(&self, container: &Container) -> ContainerView {
         let mut record = container.record().clone();
         record.spec.hostname = self.index.hostname_of(&record);
@@ -216,8 +229,12 @@ impl Containers {
         }
     }
 
-    /// Registers a wait; [`Wait::done`] then waits. Nothing that happens in between is missed. It also works
-    /// for a container that has just removed itself.
+    /// Registers a wait to be awaited with [`Wait::done`]. State changes between the two calls are not
+    /// missed. Also works for recently auto-removed containers.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `reference` identifies neither an existing container nor a recently auto-removed one.
     pub fn wait(&self, reference: &str, condition: WaitCondition) -> Result<Wait> {
         let container = match self.index.find(reference) {
             Ok(container) => container,
@@ -232,7 +249,7 @@ impl Containers {
         Ok(Wait { life, seen, condition })
     }
 
-    /// How many containers there are.
+    /// Counts containers by state.
     pub fn counts(&self) -> Counts {
         let mut counts = Counts::default();
         for container in self.index.all() {
@@ -246,7 +263,7 @@ impl Containers {
         counts
     }
 
-    /// The containers that were created from an image or mount it, by the image's id.
+    /// Returns the containers that were created from the image or mount it.
     pub fn users_of_image(&self, image_id: &ImageId) -> Vec<ContainerId> {
         let wanted = Some(*image_id);
         let mounts =
@@ -259,7 +276,7 @@ impl Containers {
     }
 }
 
-/// Whether a container's image is the one that the filter names, or a descendant of it.
+/// Returns whether the container's image is the image `value` or one of its descendants.
 fn is_ancestor(images: &Store, container: &ContainerView, value: &str) -> bool {
     if container.spec.image == value || container.image_id.is_some_and(|id| id.to_string() == value) {
         return true;
@@ -272,7 +289,6 @@ fn is_ancestor(images: &Store, container: &ContainerView, value: &str) -> bool {
     own.config.rootfs.diff_ids.starts_with(&wanted.config.rootfs.diff_ids)
 }
 
-/// Converts an error of the image store.
 fn image_error(error: gantry_images::Error) -> Error {
     Error::Images(Box::new(error))
 }

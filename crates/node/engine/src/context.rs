@@ -1,5 +1,5 @@
-//! The context that every part of the engine needs: configuration, folders, image store, database, events,
-//! and the signal to stop.
+//! State shared by all engine components: configuration, directories, image store, database, events and
+//! shutdown signal.
 
 use crate::claims::Claims;
 use crate::config::{BUILTIN_RUNTIME_NAMES, EngineConfig, RuntimeEntry, RuntimeKind};
@@ -18,28 +18,28 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// The context. All parts of one engine share it.
+/// State shared by all components of an engine.
 pub(crate) struct Context {
     pub config: EngineConfig,
     pub images: Arc<Store>,
     pub records: Records,
     pub events: EventLog,
-    /// The starts of containers.
+    /// Limits concurrent container starts.
     pub starts: StartLimiter,
     pub claims: Claims,
-    /// Ends the engine's background work.
+    /// Canceled on shutdown to stop background tasks.
     pub closing: CancellationToken,
     pub trash: Trash,
-    /// For the folders of monitors, which may be on another file system.
+    /// Separate trash for run directories, which may be on a different file system.
     pub run_trash: Trash,
-    /// The monitor's executable on its own read-only mount, so that a monitor need not protect itself at
-    /// every start.
+    /// Read-only mount of the monitor executable, so that each monitor does not have to protect its binary on
+    /// startup.
     _monitor: Option<OwnedFd>,
-    /// The path that is executed as a monitor.
+    /// Path used to spawn monitors.
     pub monitor_program: PathBuf,
 }
 
-/// Runs work in a thread that may block.
+/// Runs `work` on the blocking thread pool. `what` names the operation in the cancellation error.
 pub(crate) async fn blocking<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,
@@ -52,11 +52,11 @@ pub(crate) fn random_id() -> Result<String> {
     Ok(ContainerId::from_random(random_bytes()?).into())
 }
 
-/// Generates the random bytes of an id.
+/// Generates random bytes for an ID.
 pub(crate) fn random_bytes() -> Result<[u8; 32]> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(|error| {
-        io("draw a random id from", "/dev/urandom")(std::io::Error::other(error.to_string()))
+        io("generate a random ID from", "/dev/urandom")(std::io::Error::other(error.to_string()))
     })?;
     Ok(bytes)
 }
@@ -71,16 +71,15 @@ fn discard(trash: &Trash, dir: &Path) -> Result<()> {
 }
 
 impl Context {
-    /// Creates the folders, and reads the database.
+    /// Creates the engine's directories and loads the database.
     pub fn open(mut config: EngineConfig, images: Arc<Store>) -> Result<(Arc<Self>, LoadedRecords)> {
         let own = RuntimeEntry { path: config.monitor.clone(), kind: RuntimeKind::Own };
         for name in BUILTIN_RUNTIME_NAMES {
             config.runtimes.entry(name.to_owned()).or_insert_with(|| own.clone());
         }
         for dir in [
-            // The records contain the environments of containers, the run folder contains secrets, and images
-            // contain set-user-id programs. Ordinary users of the host must not reach any of them
-            // (CVE-2021-41091).
+            // Records contain container environments, the run directory contains secrets, and images contain
+            // setuid executables. Unprivileged host users must not access them (CVE-2021-41091).
             config.data_dir.clone(),
             config.data_dir.join("containers"),
             config.data_dir.join("volumes"),
@@ -97,11 +96,11 @@ impl Context {
         let (records, kept) = Records::open(&config.data_dir.join("engine.redb"))?;
         let monitor = gantry_linux::process::read_only_executable(&config.monitor)
             .inspect_err(|error| {
-                tracing::debug!(%error, "no read-only mount of the monitor; it protects itself");
+                tracing::debug!(%error, "failed to mount the monitor read-only; it will protect its own executable");
             })
             .ok();
         let monitor_program = match &monitor {
-            // The child process resolves this path. It has the descriptor until it calls exec.
+            // The child resolves this path, and keeps the file descriptor open until exec.
             Some(fd) => PathBuf::from(format!("/proc/self/fd/{}", fd.as_raw_fd())),
             None => config.monitor.clone(),
         };
@@ -123,38 +122,38 @@ impl Context {
         Ok((Arc::new(context), kept))
     }
 
-    /// The folder of a container's durable files.
+    /// Returns the directory for a container's persistent files.
     pub fn container_dir(&self, id: &ContainerId) -> PathBuf {
         self.config.data_dir.join("containers").join(id.as_str())
     }
 
-    /// The folder of a container's monitor. It is named by half of the id, so that the socket's path stays
-    /// within 108 bytes.
+    /// Returns a container's run directory, which its monitor uses. Only half of the ID is included, to keep
+    /// socket paths within 108 bytes.
     pub fn run_dir(&self, id: &ContainerId) -> PathBuf {
         self.config.run_dir.join("c").join(&id.as_str()[..32])
     }
 
-    /// The file of the node's lease.
+    /// Returns the path of the node's lease file.
     pub fn lease_path(&self) -> PathBuf {
         self.config.run_dir.join("lease")
     }
 
-    /// The folder of an exec's monitor.
+    /// Returns the run directory of an exec's monitor.
     pub fn exec_dir(&self, id: &ExecId) -> PathBuf {
         self.config.run_dir.join("x").join(&id.as_str()[..32])
     }
 
-    /// The json-file log of a container.
+    /// Returns the path of a container's json-file log.
     pub fn log_path(&self, id: &ContainerId) -> PathBuf {
         self.container_dir(id).join(format!("{id}-json.log"))
     }
 
-    /// The folder for a runtime's state.
+    /// Returns a runtime's state directory.
     pub fn runtime_root(&self, name: &str) -> PathBuf {
         self.config.run_dir.join("runtime").join(name)
     }
 
-    /// How a monitor controls the runtime with this name.
+    /// Returns the monitor settings for the named runtime.
     pub fn runtime_choice(&self, name: &str) -> Result<RuntimeChoice> {
         let entry = self.config.runtimes.get(name).ok_or_else(|| {
             Error::Parameter(format!(
@@ -170,28 +169,31 @@ impl Context {
         })
     }
 
-    /// Gives a process of a container its profile and its label.
+    /// Sets the AppArmor profile and SELinux label of an OCI process.
     pub fn confine(&self, confinement: &Confinement, process: &mut gantry_runtime::oci::Process) {
         process.apparmor_profile = crate::apparmor::for_runtime(&confinement.apparmor_profile);
         let label = Some(&confinement.process_label).filter(|label| self.config.selinux && !label.is_empty());
         process.selinux_label = label.cloned();
     }
 
-    /// Refuses an act if the engine has no cgroups.
+    /// Rejects `operation` if the engine runs without cgroups.
     pub fn need_cgroups(&self, operation: &str) -> Result<()> {
-        let reason =
-            "it needs cgroups, and none are delegated to the user of this engine (docs/isolation.md)";
-        if self.config.has_cgroups { Ok(()) } else { Err(Error::Parameter(format!("{operation}: {reason}"))) }
+        let reason = "no cgroups are delegated to the daemon's user (see docs/isolation.md)";
+        if self.config.has_cgroups {
+            Ok(())
+        } else {
+            Err(Error::Parameter(format!("cannot {operation}: {reason}")))
+        }
     }
 
-    /// Moves a folder to the trash, from which it is deleted in the background.
+    /// Moves a directory to the trash for background deletion.
     pub fn discard(&self, dir: &Path) -> Result<()> {
         discard(&self.trash, dir)
     }
 
-    /// The same for the folder of a monitor.
+    /// Moves a run directory to the trash for background deletion.
     pub fn discard_run(&self, dir: &Path) -> Result<()> {
-        // A full file system may have no room for the new name.
+        // Renaming can fail on a full file system.
         discard(&self.run_trash, dir).or_else(|_| remove_small(dir))
     }
 

@@ -1,4 +1,4 @@
-//! A container's devices, and the engine's access to its cgroup.
+//! Host device discovery and access to container cgroups.
 
 use crate::error::{Error, Result, invalid, io, parameter};
 use gantry_linux::cgroup::{Cgroup, CgroupError, Hierarchies, Layout};
@@ -9,7 +9,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-/// The devices of a container, with their access rights.
+/// Returns a container's devices with their cgroup permissions.
 pub(crate) fn for_spec(spec: &Spec) -> Result<Vec<(oci::Device, String)>> {
     let mut list = Vec::new();
     if spec.security.privileged {
@@ -19,10 +19,10 @@ pub(crate) fn for_spec(spec: &Spec) -> Result<Vec<(oci::Device, String)>> {
     Ok(list)
 }
 
-/// The devices that a container requests with `--device`.
+/// Returns the devices requested with `--device`.
 ///
-/// A privileged container gets the host's devices under their own paths anyway. As with Docker, it therefore
-/// starts without a device that it maps to the same path and that is not plugged in.
+/// As in Docker, a privileged container tolerates a missing device that is mapped to the same path, since it
+/// gets all host devices at their original paths anyway.
 pub(crate) fn mapped(spec: &Spec) -> Result<Vec<(oci::Device, String)>> {
     let mut list = Vec::new();
     for mapping in &spec.resources.devices {
@@ -35,7 +35,7 @@ pub(crate) fn mapped(spec: &Spec) -> Result<Vec<(oci::Device, String)>> {
     Ok(list)
 }
 
-/// Handles `--device`: a node, or a folder of nodes.
+/// Resolves a `--device` mapping, which names a device node or a directory of them.
 pub(crate) fn one(mapping: &DeviceMapping) -> Result<Vec<(oci::Device, String)>> {
     let access = if mapping.cgroup_permissions.is_empty() { "rwm" } else { &mapping.cgroup_permissions };
     if !access.chars().all(|c| "rwm".contains(c)) {
@@ -44,7 +44,7 @@ pub(crate) fn one(mapping: &DeviceMapping) -> Result<Vec<(oci::Device, String)>>
     let source = Path::new(&mapping.path_on_host);
     let inside =
         if mapping.path_in_container.is_empty() { &mapping.path_on_host } else { &mapping.path_in_container };
-    // A link such as /dev/cdrom stands for the node that it leads to.
+    // Follow symlinks such as /dev/cdrom.
     let real = source.canonicalize().map_err(|error| {
         invalid(
             format!(
@@ -75,7 +75,8 @@ pub(crate) fn one(mapping: &DeviceMapping) -> Result<Vec<(oci::Device, String)>>
     Ok(vec![(device, access.to_owned())])
 }
 
-/// A node of the host, for this path inside.
+/// Builds an OCI device at `inside` from the host device node `path`. Returns `None` if `path` is not a
+/// device.
 pub(crate) fn device(path: &Path, inside: &str) -> Option<oci::Device> {
     let stat: Stat = rustix::fs::stat(path).ok()?;
     let kind = match FileType::from_raw_mode(stat.st_mode) {
@@ -94,7 +95,7 @@ pub(crate) fn device(path: &Path, inside: &str) -> Option<oci::Device> {
     })
 }
 
-/// The host's node of a device, if that has another path than in the container.
+/// Returns a device's host path if it differs from the path in the container.
 pub(crate) fn elsewhere(wanted: &oci::Device) -> Option<PathBuf> {
     let numbers = |device: &oci::Device| (device.kind.clone(), device.major, device.minor);
     let is_it = |path: &Path| device(path, "").is_some_and(|there| numbers(&there) == numbers(wanted));
@@ -104,7 +105,7 @@ pub(crate) fn elsewhere(wanted: &oci::Device) -> Option<PathBuf> {
     nodes_below(Path::new("/dev")).ok()?.into_iter().find(|path| is_it(path))
 }
 
-/// All device nodes of the host, for privileged containers, except those that every container has anyway.
+/// Returns all host devices for a privileged container, except the default devices of every container.
 fn all_devices() -> Result<Vec<(oci::Device, String)>> {
     const DEFAULT_DEVICES: [&str; 8] =
         ["null", "zero", "full", "random", "urandom", "tty", "console", "ptmx"];
@@ -120,7 +121,7 @@ fn all_devices() -> Result<Vec<(oci::Device, String)>> {
         .collect())
 }
 
-/// Device nodes in a folder of the host and below it.
+/// Recursively lists the device nodes in a host directory.
 fn nodes_below(dir: &Path) -> Result<Vec<PathBuf>> {
     let mut nodes = Vec::new();
     let mut dirs = vec![dir.to_owned()];
@@ -147,37 +148,37 @@ fn hierarchies() -> Result<&'static Hierarchies> {
         .map_err(|error| io("find cgroups in", "/proc/self/mountinfo")(std::io::Error::other(error)))
 }
 
-/// Refuses a host on which no container could start.
+/// Fails if no cgroup hierarchy is accessible, since no container could start.
 pub(crate) fn find_cgroups() -> Result<()> {
     // The mount table may contain the hierarchies even if another file system hides them.
     if hierarchies()?.iter().any(|hierarchy| hierarchy.mount.join("cgroup.procs").exists()) {
         return Ok(());
     }
-    let reason = "none can be seen there (`ip netns exec` hides them: start the engine with `nsenter --net=FILE` instead)";
-    Err(io("find control groups in", "/sys/fs/cgroup")(std::io::Error::other(reason)))
+    let reason = "no hierarchy is visible (`ip netns exec` hides cgroups; start the engine with `nsenter --net=FILE` instead)";
+    Err(io("find cgroups in", "/sys/fs/cgroup")(std::io::Error::other(reason)))
 }
 
-/// Whether the host has only the unified hierarchy.
+/// Returns whether the host uses only cgroup v2.
 pub(crate) fn unified_cgroups() -> bool {
     hierarchies().is_ok_and(|h| matches!(h.layout(), Layout::Unified))
 }
 
-/// Whether some hierarchy has this controller.
+/// Returns whether any cgroup hierarchy has the named controller.
 pub(crate) fn has_controller(name: &str) -> bool {
     hierarchies().is_ok_and(|h| h.controllers().contains(&name))
 }
 
-/// An existing cgroup, by its path in every hierarchy.
+/// Opens the existing cgroup at `path` in every hierarchy.
 pub(crate) fn cgroup(path: &str) -> Result<Cgroup> {
     Cgroup::at(hierarchies()?, path).map_err(|error| cgroup_error(path, &error))
 }
 
-/// Converts an error of a cgroup.
+/// Converts a cgroup error to an engine error.
 pub(crate) fn cgroup_error(path: &str, error: &CgroupError) -> Error {
-    io("change cgroup", path)(std::io::Error::other(crate::error::whole(error)))
+    io("update cgroup", path)(std::io::Error::other(crate::error::whole(error)))
 }
 
-/// Applies limits to the existing cgroup of a running container. Device rules stay as they are.
+/// Applies resource limits to a running container's cgroup. Device rules are unchanged.
 pub(crate) fn apply(path: &str, resources: &oci::Resources) -> Result<()> {
     use gantry_linux::cgroup::{CpuLimits, Limits, MemoryLimits};
     let memory = resources.memory.clone().unwrap_or_default();

@@ -1,10 +1,10 @@
-//! The engine's own folders: creating, listing and removing them.
+//! Helpers to create, list and remove the engine's directories.
 
 use crate::error::{Result, io};
 use std::os::fd::AsFd;
 use std::path::Path;
 
-/// Creates a folder that only root can enter.
+/// Creates a directory with mode 0700.
 pub(crate) fn make_private(dir: &Path) -> Result<()> {
     use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
     std::fs::DirBuilder::new()
@@ -12,17 +12,16 @@ pub(crate) fn make_private(dir: &Path) -> Result<()> {
         .mode(0o700)
         .create(dir)
         .and_then(|()| std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o700)))
-        .map_err(io("create folder", dir))
+        .map_err(io("create directory", dir))
 }
 
-/// The names in a folder.
+/// Lists the entry names in a directory.
 pub(crate) fn names(dir: &Path) -> Result<Vec<String>> {
     let entries = std::fs::read_dir(dir).map_err(io("list", dir))?;
     Ok(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect())
 }
 
-/// Removes a small folder at once. It is not an error if it does not exist. File systems that are mounted in
-/// it are never entered.
+/// Synchronously removes a small directory, if it exists. Never descends into mount points.
 pub(crate) fn remove_small(dir: &Path) -> Result<()> {
     let (Some(parent), Some(name)) = (dir.parent(), dir.file_name()) else { return Ok(()) };
     let parent = match std::fs::File::open(parent) {
@@ -32,7 +31,7 @@ pub(crate) fn remove_small(dir: &Path) -> Result<()> {
     gantry_linux::root::remove_tree_at(parent.as_fd(), name).map_err(io("remove", dir))
 }
 
-/// Whether something is mounted on a path. This includes bind mounts of the same file system.
+/// Returns whether `path` is a mount point, including a bind mount within the same file system.
 pub(crate) fn is_mount_point(path: &Path) -> bool {
     use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
     statx(CWD, path, AtFlags::NO_AUTOMOUNT, StatxFlags::TYPE)
@@ -47,7 +46,7 @@ pub(crate) fn unmount(path: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Disk usage of all files in a folder, in bytes.
+/// Returns the disk usage of a directory tree in bytes.
 pub(crate) fn tree_size(path: &Path) -> u64 {
     let Ok(root) = gantry_linux::root::Root::open(path) else { return 0 };
     let found = gantry_images::pack::walk(&root).unwrap_or_default();

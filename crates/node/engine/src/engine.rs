@@ -1,4 +1,4 @@
-//! The engine as a whole: its parts are opened and closed together.
+//! The top-level engine, which opens and closes its components together.
 
 use crate::cdi::Devices;
 use crate::config::EngineConfig;
@@ -22,21 +22,20 @@ use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The containers, processes, volumes and sandboxes of one node. Cloning is cheap.
+/// Manages the containers, processes, volumes and sandboxes of one node. Cheap to clone.
 ///
-/// All asynchronous methods run on tokio. Work that blocks for longer than a memory access runs in blocking
-/// threads.
+/// Async methods require a Tokio runtime and offload blocking work to its blocking thread pool.
 #[derive(Clone)]
 pub struct Engine {
-    /// Containers.
+    /// Container lifecycle operations and queries.
     pub containers: Containers,
-    /// Processes in containers, and all input and output.
+    /// Exec, attach and log operations.
     pub processes: Processes,
-    /// Volumes.
+    /// Volume management.
     pub volumes: Volumes,
-    /// Managed plug-ins.
+    /// Installation and lifecycle of managed plugins.
     pub plugins: ManagedPlugins,
-    /// Network namespaces.
+    /// Network sandbox management.
     pub sandboxes: Sandboxes,
     context: Arc<Context>,
 }
@@ -60,8 +59,8 @@ impl Engine {
         built_in.iter().map(|name| (*name).to_owned()).chain(self.config().plugins.names(kind)).collect()
     }
 
-    /// The image's name in lists of containers: the name that the user gave, as long as it still refers to
-    /// the same image.
+    /// Returns the image to show in container lists: the name that the user specified if it still resolves to
+    /// the same image, otherwise the image ID.
     pub fn image_name(&self, container: &crate::ContainerView) -> String {
         let named = &container.spec.image;
         match self.context.images.resolve(named) {
@@ -70,8 +69,13 @@ impl Engine {
         }
     }
 
-    /// Opens the engine: reads the records, removes half-made objects, finds running monitors again, records
-    /// ends that happened meanwhile, and applies restart policies.
+    /// Opens the engine and recovers its state: removes partially created objects, reconnects to running
+    /// monitors, records missed exits and applies restart policies.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no cgroup hierarchy is visible, the engine's directories or database cannot be opened, a
+    /// record has a newer format, or leftover state cannot be cleaned up.
     pub fn open(
         config: EngineConfig,
         images: Arc<Store>,
@@ -102,7 +106,7 @@ impl Engine {
         })
     }
 
-    /// Ends the engine's background work, and writes all pending records. All containers keep running.
+    /// Stops background tasks and flushes pending records. Containers keep running.
     pub async fn close(&self) {
         self.context.closing.cancel();
         self.processes.forwarders.close().await;
@@ -114,44 +118,48 @@ impl Engine {
         .await;
     }
 
-    /// The configuration.
+    /// Returns the engine's configuration.
     pub fn config(&self) -> &EngineConfig {
         &self.context.config
     }
 
-    /// Lets leased containers run until a moment. Then their monitors kill them.
+    /// Extends the node's lease. Monitors kill leased containers once `until` has passed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the lease file cannot be written.
     pub fn extend_lease(&self, until: Instant) -> Result<()> {
         let path = self.context.lease_path();
         lease::extend(&path, until).map_err(io("write the lease", &path))
     }
 
-    /// Whether `pids_limit` can be enforced.
+    /// Returns whether `pids_limit` can be enforced.
     pub fn can_limit_processes(&self) -> bool {
         self.config().has_cgroups && crate::devices::has_controller("pids")
     }
 
-    /// The devices that vendors' files describe, by their whole names: `nvidia.com/gpu=0`.
+    /// Returns the fully qualified names of the available CDI devices, such as `nvidia.com/gpu=0`.
     pub fn device_names(&self) -> Vec<String> {
         Devices::read(&self.config().device_dirs).names()
     }
 
-    /// One warning for each CDI specification that is ignored.
+    /// Returns a warning for each ignored CDI spec.
     pub fn device_warnings(&self) -> Vec<String> {
         let devices = Devices::read(&self.config().device_dirs);
-        devices.faults().map(|fault| format!("A description of devices is passed over: {fault}")).collect()
+        devices.faults().map(|fault| format!("Ignoring CDI spec: {fault}")).collect()
     }
 
-    /// Warnings about logs that wait for their receivers.
+    /// Returns warnings about logs that are queued for delivery to a remote endpoint.
     pub fn log_warnings(&self) -> Vec<String> {
         self.processes.forwarders.warnings()
     }
 
-    /// The devices that vendors' files describe, each once, also those that have vanished.
+    /// Returns one entry per CDI device, including devices that are missing from the host.
     pub fn devices(&self) -> Vec<DeviceView> {
         Devices::read(&self.config().device_dirs).views(&self.context.claims.all())
     }
 
-    /// What needs the plug-in with this full name, each as `volume data`.
+    /// Lists the objects that depend on a plugin, such as `volume data`. `plugin` is the full plugin name.
     pub fn plugin_users(&self, plugin: &str) -> Vec<String> {
         let is_it = |name: &str| self.config().plugins.known_as(name).as_deref() == Some(plugin);
         let volumes = self.volumes.list(&Filters::new()).unwrap_or_default().into_iter();
@@ -164,7 +172,11 @@ impl Engine {
         volumes.chain(networks).chain(containers.map(|it| format!("container {}", it.name))).collect()
     }
 
-    /// Events from `since` (if they are still kept) to `until` that match the filters.
+    /// Streams the events between `since` and `until` that match `filters`, including retained past events.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a filter name is unknown.
     pub fn events(
         &self,
         since: Option<Timestamp>,
@@ -177,19 +189,19 @@ impl Engine {
         Ok(Box::pin(stream.take_until(async move { closing.cancelled().await })))
     }
 
-    /// Publishes an event of another part of the node (images, networks, the daemon).
+    /// Publishes an event on behalf of another component, such as the image store, networks or daemon.
     pub fn publish(&self, event: Event) {
         self.context.publish(event);
     }
 
-    /// Waits until the disk has the room of all containers and volumes that were removed. Blocks.
+    /// Blocks until the disk space of all removed containers and volumes has been freed.
     pub fn await_trash(&self) {
         self.context.trash.await_empty();
         self.context.run_trash.await_empty();
     }
 
-    /// The places of the host that containers and volumes name by their paths, with links resolved. One of them may lie in a volume,
-    /// which does not count that as a use. Blocks.
+    /// Returns the canonical host paths used by bind mounts and volume `device` options. Such a path may be
+    /// inside a volume without counting as a reference to that volume. Blocking.
     pub fn bound_paths(&self) -> Vec<std::path::PathBuf> {
         let mounts = self.containers.list().into_iter().flat_map(|view| view.mounts);
         let binds = mounts.filter(|mount| mount.r#type == "bind").map(|mount| mount.source);
@@ -200,7 +212,11 @@ impl Engine {
         named.into_iter().filter_map(|path| std::fs::canonicalize(path).ok()).collect()
     }
 
-    /// Disk usage of containers and volumes.
+    /// Returns the disk usage of all containers and volumes.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`crate::Error::Cancelled`] if the task that measures the volumes is canceled.
     pub async fn disk_usage(&self) -> Result<DiskUsage> {
         let volumes = self.volumes.sizes().await?.into_iter();
         let volumes =

@@ -1,5 +1,5 @@
-//! The errors of the engine. Each is a sentence that names the failed action and its object. The kind decides
-//! the HTTP status.
+//! Engine errors. Each message names the failed operation and its object, and [`ErrorKind`] determines the
+//! HTTP status.
 
 mod refusal;
 
@@ -10,60 +10,60 @@ use gantry_runtime::monitor::Failure;
 use rustix::io::Errno;
 use std::path::PathBuf;
 
-/// A cause whose type only its maker knows.
+/// A type-erased source error.
 pub type Cause = Box<dyn std::error::Error + Send + Sync>;
 
-/// The kind of an error. The HTTP layer maps it to a status in one match.
+/// Error category, which the HTTP layer maps to a status code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorKind {
     /// The object does not exist (404).
     NotFound,
-    /// The state of this or another object does not allow it (409).
+    /// The request conflicts with the current state of an object (409).
     Conflict,
     /// The request is invalid (400).
     InvalidParameter,
-    /// Never allowed on this object (403).
+    /// The operation is never allowed on this object (403).
     Forbidden,
-    /// It is already in the requested state (304).
+    /// The object is already in the requested state (304).
     NotModified,
-    /// Not possible now (503).
+    /// The operation is temporarily unavailable (503).
     Unavailable,
-    /// The engine does not support it (501).
+    /// The operation is not supported (501).
     NotImplemented,
-    /// The system failed (500).
+    /// An internal or operating system error occurred (500).
     System,
 }
 
-/// Why the engine refused or failed.
+/// An error returned by the engine.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// No container has this id, prefix or name.
+    /// No container matches the ID, ID prefix or name.
     #[error("No such container: {0}")]
     NoSuchContainer(String),
-    /// No exec has this id.
+    /// No exec instance has this ID.
     #[error("No such exec instance: {0}")]
     NoSuchExec(String),
     /// No volume has this name.
     #[error("get {0}: no such volume")]
     NoSuchVolume(String),
-    /// No sandbox has this id.
+    /// No sandbox has this ID.
     #[error("No such sandbox: {0}")]
     NoSuchSandbox(String),
     /// No volume driver has this name.
     #[error("error looking up volume plugin {0}: plugin {0:?} not found")]
     NoSuchVolumeDriver(String),
-    /// A plug-in cannot be found or asked.
+    /// A plugin lookup or request failed.
     #[error(transparent)]
     Plugin(#[from] gantry_plugin::Error),
-    /// The package of a managed plug-in cannot be made.
+    /// A managed plugin's package could not be created.
     #[error(transparent)]
     Package(#[from] gantry_images::Error),
-    /// A managed plug-in does not come up.
-    #[error("enable plugin {plugin}")]
+    /// A managed plugin failed to start.
+    #[error("failed to enable plugin {plugin}")]
     Enable {
-        /// Its name.
+        /// Plugin name.
         plugin: String,
-        /// The cause.
+        /// The startup error.
         #[source]
         source: Box<Error>,
     },
@@ -73,41 +73,42 @@ pub enum Error {
     /// The path does not exist in the container.
     #[error("Could not find the file {path} in container {container}")]
     NoSuchPath {
-        /// Path in the request.
+        /// The requested path.
         path: String,
-        /// Container in the request.
+        /// Container name or ID, as given in the request.
         container: String,
     },
-    /// The part of a volume or an image that a mount names cannot be opened.
+    /// The subpath of a volume or image mount cannot be opened.
     #[error("cannot access path {subpath} in {base}")]
     Subpath {
-        /// The volume or the image, with that word.
+        /// The mount source, as `volume NAME` or `image ID`.
         base: String,
-        /// The part.
+        /// The requested subpath.
         subpath: String,
-        /// The cause.
+        /// The path resolution error.
         #[source]
         source: gantry_linux::root::RootError,
     },
-    /// A link leads from that part out of the volume or the image.
+    /// A symlink in the subpath points outside the volume or image.
     #[error("path concatenation escapes the base directory, base: {base}, subpath: {subpath}")]
     SubpathEscapes {
-        /// The volume or the image, with that word.
+        /// The mount source, as `volume NAME` or `image ID`.
         base: String,
-        /// The part.
+        /// The requested subpath.
         subpath: String,
     },
-    /// Several containers match the id prefix.
+    /// Multiple containers match the ID prefix.
     #[error("multiple IDs found with provided prefix: {0}")]
     Ambiguous(String),
-    /// The name is taken.
+    /// The container name is already in use.
     #[error(
-        "Conflict. The container name \"/{name}\" is already in use by container \"{id}\". You have to remove (or rename) that container to be able to reuse that name."
+        "Conflict. The container name \"/{name}\" is already in use by container \"{id}\". You have to \
+         remove (or rename) that container to be able to reuse that name."
     )]
     NameInUse {
         /// The requested name.
         name: String,
-        /// The container that has it.
+        /// ID of the container that uses the name.
         id: String,
     },
     /// The container is not running.
@@ -116,148 +117,149 @@ pub enum Error {
     /// The container is paused.
     #[error("Container {0} is paused, unpause the container before {1}")]
     Paused(String, &'static str),
-    /// The container's present state does not allow this step.
+    /// The container's current state does not allow the operation.
     #[error("cannot {operation} container {container}: {reason}")]
     Refused {
-        /// The requested action.
+        /// The requested operation, such as `start`.
         operation: &'static str,
-        /// Id or name.
+        /// Container ID or name.
         container: String,
-        /// The reason.
+        /// Why the operation was rejected.
         reason: String,
     },
     /// A running container cannot be removed without force.
     #[error(
-        "cannot remove container \"/{name}\": container is {status}: stop the container before removing or force remove"
+        "cannot remove container \"/{name}\": container is {status}: stop the container before removing or \
+         force remove"
     )]
     StillRunning {
-        /// Its name.
+        /// Container name.
         name: String,
-        /// Its status.
+        /// Current container status.
         status: &'static str,
     },
-    /// The container already runs (start) or has already ended (stop).
+    /// The container is already started or already stopped.
     #[error("Container {0} is already {1}")]
     Already(String, &'static str),
     /// Containers still use the volume.
     #[error("remove {name}: volume is in use - [{}]", users.join(", "))]
     VolumeInUse {
-        /// The volume.
+        /// Volume name.
         name: String,
-        /// Containers that refer to it.
+        /// Containers that reference the volume.
         users: Vec<String>,
     },
-    /// Another removal is running.
+    /// The container is already being removed.
     #[error("removal of container {0} is already in progress")]
     RemovalInProgress(String),
-    /// A part of the request is invalid. The sentence says which, and what would be right.
+    /// A request parameter is invalid. The message names the parameter and the expected value.
     #[error("{0}")]
     Parameter(String),
-    /// A part of the request is invalid, as the cause shows.
+    /// A request parameter is invalid because of an underlying error.
     #[error("{what}")]
     Invalid {
-        /// The part.
+        /// Message that identifies the parameter.
         what: String,
-        /// The cause.
+        /// The underlying error.
         source: Cause,
     },
-    /// The same, if the cause names that part itself.
+    /// A request parameter is invalid, and the wrapped error already identifies it.
     #[error(transparent)]
     Rejected(Cause),
-    /// The state of this or another object does not allow it.
+    /// The request conflicts with the current state of an object.
     #[error(transparent)]
     Conflict(#[from] Conflict),
-    /// This is never allowed on this object.
+    /// The operation is never allowed on this object.
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
-    /// There is no such network.
+    /// The network does not exist.
     #[error("network {0} not found")]
     NoSuchNetwork(String),
-    /// The network layer refused or failed.
+    /// The network layer returned an error.
     #[error(transparent)]
     Network(Box<gantry_network::NetworkError>),
-    /// The cluster gave no attachment to one of its networks. This is its answer.
+    /// The cluster failed to provide a network attachment.
     #[error(transparent)]
     Attachment(Cause),
-    /// The image store failed.
+    /// The image store returned an error.
     #[error(transparent)]
     Images(Box<gantry_images::Error>),
-    /// The kernel refused something in a sandbox.
-    #[error("{operation}")]
+    /// A system call in a network sandbox failed.
+    #[error("failed to {operation}")]
     Sandbox {
-        /// The failed action and its object.
+        /// The failed operation, such as `listen on port 80/tcp`.
         operation: String,
-        /// The cause.
+        /// The underlying error.
         #[source]
         source: Cause,
     },
-    /// The log driver keeps nothing on this node.
+    /// The log driver stores no local logs to read.
     #[error("configured logging driver does not support reading")]
     UnreadableLog,
     /// The container's process could not be started. The exit code is 126, 127 or 128.
     #[error("failed to create task for container: {0}")]
     Start(Failure),
-    /// The same for a further process in the container.
+    /// An exec process could not be started.
     #[error("OCI runtime exec failed: {0}")]
     ExecStart(Failure),
     /// A system call on a path failed.
-    #[error("{operation} {}", path.display())]
+    #[error("failed to {operation} {}", path.display())]
     Io {
-        /// The failed action.
+        /// The failed operation, such as `create directory`.
         operation: &'static str,
-        /// The path.
+        /// The path that was operated on.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// A step beneath a container's root failed.
-    #[error("resolve path in container")]
+    /// A path operation beneath a container's root failed.
+    #[error("failed to resolve path in container")]
     Root(#[from] gantry_linux::root::RootError),
-    /// The engine's own records could not be read or written.
-    #[error("{operation} the engine's records (engine.redb)")]
+    /// The engine database could not be read or written.
+    #[error("failed to {operation} the engine database (engine.redb)")]
     Records {
-        /// The failed action.
+        /// The failed database operation.
         operation: &'static str,
-        /// The cause.
+        /// The underlying database error.
         #[source]
         source: Box<redb::Error>,
     },
-    /// A later version of Gantry wrote a container's record.
-    #[error("read the record of container {id}")]
+    /// A container record was written by a newer version of Gantry.
+    #[error("failed to read the record of container {id}")]
     NewerRecord {
-        /// The container.
+        /// Container ID.
         id: String,
-        /// The formats.
+        /// The format version mismatch.
         source: gantry_model::format::NewerFormatError,
     },
-    /// One of the engine's own documents could not be read or written.
-    #[error("{operation}")]
+    /// An internal JSON document could not be serialized or parsed.
+    #[error("failed to {operation}")]
     Document {
-        /// The failed action and its object.
+        /// The failed operation, including the document's name.
         operation: String,
-        /// The cause.
+        /// The underlying JSON error.
         #[source]
         source: serde_json::Error,
     },
     /// A container's monitor did not follow the protocol.
     #[error("monitor of {id}: {reason}")]
     Monitor {
-        /// Container or exec id.
+        /// Container or exec ID.
         id: String,
-        /// The problem.
+        /// Description of the protocol violation.
         reason: String,
     },
-    /// A client missed a part of the output.
+    /// A client missed part of the output.
     #[error("the output is incomplete: {0}")]
     Incomplete(&'static str),
-    /// A background task of the engine ended early.
-    #[error("engine task for {0} was cancelled")]
+    /// A background task stopped before completing.
+    #[error("engine task for {0} was canceled")]
     Cancelled(&'static str),
 }
 
 impl Error {
-    /// The kind of this error.
+    /// Returns the error's category.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::NoSuchContainer(_)
@@ -298,7 +300,7 @@ impl Error {
             Self::Start(failure) | Self::ExecStart(failure) if is_clients_fault(failure) => {
                 ErrorKind::InvalidParameter
             }
-            // Docker answers 500 for a port that is taken.
+            // Docker returns 500 for a port that is already allocated.
             Self::Network(_) if self.is_port_allocated() => ErrorKind::System,
             Self::Network(error) => match error.kind() {
                 gantry_network::ErrorKind::NotFound => ErrorKind::NotFound,
@@ -323,12 +325,12 @@ impl Error {
         }
     }
 
-    /// Whether another container publishes a port that was asked for.
+    /// Returns whether a requested port is already published by another container.
     pub fn is_port_allocated(&self) -> bool {
         matches!(self, Self::Network(error) if matches!(**error, gantry_network::NetworkError::PortAllocated { .. }))
     }
 
-    /// The exit code of a process that could not be started.
+    /// Returns the exit code if a process failed to start.
     pub fn exit_code(&self) -> Option<i32> {
         match self {
             Self::Start(failure) | Self::ExecStart(failure) => Some(failure.exit_code),
@@ -336,13 +338,14 @@ impl Error {
         }
     }
 
-    /// The message with all its causes, joined by `: `.
+    /// Returns the message followed by all its causes, joined by `: `.
     pub fn full_message(&self) -> String {
         whole(self)
     }
 }
 
-/// Whether a start failed because the command cannot be executed, or the kernel refused a requested value.
+/// Returns whether a start failed because the command is not executable or the kernel rejected a requested
+/// value.
 fn is_clients_fault(failure: &Failure) -> bool {
     matches!(failure.exit_code, 126 | 127)
         || failure.is_any(&[Errno::INVAL, Errno::RANGE, Errno::NAMETOOLONG, Errno::TOOBIG, Errno::OVERFLOW])
@@ -362,12 +365,12 @@ pub(crate) fn parameter(text: impl Into<String>) -> Error {
     Error::Parameter(text.into())
 }
 
-/// Says which part of a request a cause is about.
+/// Creates an invalid-parameter error with a cause.
 pub(crate) fn invalid(what: impl Into<String>, source: impl Into<Cause>) -> Error {
     Error::Invalid { what: what.into(), source: source.into() }
 }
 
-/// Makes an error the fault of the request, whatever its own kind is.
+/// Reclassifies any error as an invalid parameter.
 pub(crate) fn rejected(source: impl Into<Cause>) -> Error {
     Error::Rejected(source.into())
 }

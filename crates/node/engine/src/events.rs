@@ -1,5 +1,4 @@
-//! Events: what happened to which object. The engine keeps the last thousand, also across restarts, and sends them to
-//! subscribers.
+//! Engine events. The last 1,000 are retained across restarts, and new events are broadcast to subscribers.
 
 mod history;
 mod journal;
@@ -15,32 +14,33 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::broadcast;
 
-/// What happened.
+/// An event, as reported by `docker events`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// `container`, `image`, `volume`, `network`, `daemon`, `service`, `node`, `secret`, `config`.
+    /// Object type: `container`, `image`, `volume`, `network`, `daemon`, `service`, `node`, `secret` or
+    /// `config`.
     pub r#type: String,
-    /// `start`, `die`, `exec_create: ls`, …
+    /// Action, such as `start`, `die` or `exec_create: ls`.
     pub action: String,
-    /// The object.
+    /// The affected object.
     pub actor: Actor,
     /// Scope: `local` or `swarm`.
     pub scope: String,
-    /// When.
+    /// Time at which the event occurred.
     pub time: Timestamp,
 }
 
-/// The object of an event.
+/// The object affected by an event.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Actor {
-    /// Its id, or its name for objects without an id.
+    /// Object ID, or the name if the object has no ID.
     pub id: String,
-    /// Attributes: labels, `name`, `image`, `exitCode`, …
+    /// The object's labels, plus details such as `name`, `image` and `exitCode`.
     pub attributes: BTreeMap<String, String>,
 }
 
 impl Event {
-    /// An event of this node with the present time.
+    /// Creates an event with local scope and the current time.
     pub fn local(kind: &str, action: impl Into<String>, id: impl Into<String>) -> Self {
         Self {
             r#type: kind.to_owned(),
@@ -57,7 +57,7 @@ impl Event {
         self
     }
 
-    /// Whether it matches the filters of a subscriber: one value of every key must match.
+    /// Returns whether the event matches at least one value of every filter key.
     pub fn matches(&self, filters: &Filters) -> bool {
         filters
             .iter()
@@ -109,7 +109,7 @@ pub const FILTER_KEYS: [&str; 14] = [
     "volume",
 ];
 
-/// The event log of one engine.
+/// Stores recent events and broadcasts new ones.
 #[derive(Debug)]
 pub struct EventLog {
     kept: Mutex<History>,
@@ -126,7 +126,7 @@ impl Default for EventLog {
 }
 
 impl EventLog {
-    /// Reads the events that are stored in `dir`, and stores new ones there.
+    /// Opens a persistent event log in `dir` and loads the stored events.
     pub(crate) fn open(dir: &Path) -> std::io::Result<Self> {
         let mut kept = History::default();
         journal::read(dir).iter().for_each(|event| kept.push(event));
@@ -134,7 +134,7 @@ impl EventLog {
         Ok(Self { kept: Mutex::new(kept), journal, ..Self::default() })
     }
 
-    /// Waits until the published events are written, and stores no further ones. Blocks.
+    /// Flushes pending events and stops persisting new ones. Blocking.
     pub(crate) fn close(&self) {
         let journal = self.journal.lock().take();
         if let Some(journal) = journal {
@@ -154,7 +154,7 @@ impl EventLog {
         let _ = self.live.send(event);
     }
 
-    /// The kept events since a time, and a receiver for those that follow.
+    /// Returns the retained events since `since` and a receiver for all later events.
     fn snapshot(&self, since: Option<Timestamp>) -> (Vec<Event>, broadcast::Receiver<Arc<Event>>) {
         let kept = self.kept.lock();
         let past = match since {
@@ -164,7 +164,7 @@ impl EventLog {
         (past, self.live.subscribe())
     }
 
-    /// Past events (only if `since` or `until` asks for them), then new ones until `until`.
+    /// Streams matching events up to `until`. Past events are replayed only if `since` or `until` is set.
     pub fn subscribe(
         &self,
         since: Option<Timestamp>,
@@ -192,8 +192,8 @@ impl EventLog {
     }
 }
 
-/// The next live event; `None` when the time is over or the engine has closed. The publisher never waits, so
-/// a subscriber that is a thousand events behind loses the oldest ones.
+/// Receives the next live event, or `None` once `until` has passed or the engine has closed. Publishers never
+/// wait, so a subscriber that lags by 1,000 events loses the oldest ones.
 async fn next_live(
     live: &mut broadcast::Receiver<Arc<Event>>,
     until: Option<Timestamp>,

@@ -1,4 +1,4 @@
-//! Docker's filters for lists of containers and volumes, as pure functions.
+//! Docker-compatible filters for container and volume lists.
 
 use crate::error::{Result, invalid, parameter, rejected};
 use crate::request::{Filters, VolumeView};
@@ -28,13 +28,13 @@ const CONTAINER_KEYS: [&str; 18] = [
     "dangling",
 ];
 
-/// The label that marks containers of the cluster.
+/// Label that identifies swarm task containers.
 const TASK_LABEL: &str = "com.docker.swarm.task.id";
 
 /// The size limit of one compiled pattern, in bytes. It also bounds the time of a match.
 const MAX_PATTERN_SIZE: usize = 256 << 10;
-/// The sum of the size limits of one filter's patterns. regex applies a limit to each automaton and cache of a
-/// pattern, so the memory in use can be a small multiple of this.
+/// Combined size limit of a filter's patterns, in bytes. The regex crate limits each automaton and cache
+/// separately, so actual memory use can be a small multiple of this.
 const MAX_FILTER_SIZE: usize = 16 << 20;
 
 /// The values of a `name` filter, compiled once per request.
@@ -62,7 +62,8 @@ impl<'a> NameFilter<'a> {
                 Ok(pattern) => patterns.push(pattern),
                 Err(regex::Error::CompiledTooBig(_)) => {
                     return Err(parameter(format!(
-                        "invalid filter 'name={value}': the pattern is too large; use fewer or simpler patterns"
+                        "invalid filter 'name={value}': the pattern is too large; use fewer or simpler \
+                         patterns"
                     )));
                 }
                 Err(_) => {}
@@ -83,8 +84,7 @@ impl<'a> NameFilter<'a> {
     }
 }
 
-/// Checks the keys and values of container filters, so that a typing error is reported instead of giving an
-/// empty list.
+/// Validates container filters, so that a typo produces an error instead of an empty list.
 pub(crate) fn check_containers(filters: &Filters) -> Result<()> {
     for (key, values) in filters {
         if !CONTAINER_KEYS.contains(&key.as_str()) {
@@ -129,7 +129,7 @@ fn port_range(text: &str) -> Option<(u16, u16, &str)> {
     Some((from.parse().ok()?, to.parse().ok()?, protocol))
 }
 
-/// Whether labels match the `key=value` or `key` of a filter.
+/// Returns whether `labels` match a `key=value` or `key` filter.
 pub(crate) fn label_matches(labels: &std::collections::BTreeMap<String, String>, filter: &str) -> bool {
     match filter.split_once('=') {
         Some((key, value)) => labels.get(key).is_some_and(|v| v == value),
@@ -137,9 +137,8 @@ pub(crate) fn label_matches(labels: &std::collections::BTreeMap<String, String>,
     }
 }
 
-/// The containers that match the filters, in the given order (newest first). `all` includes those that do not
-/// run; filters on the status imply it. `ancestors` says whether an image is the filter's value or a
-/// descendant of it.
+/// Filters a container list, preserving its order. `all` includes stopped containers and is implied by the
+/// `status` and `exited` filters. `ancestors` evaluates the `ancestor` filter.
 pub(crate) fn containers(
     list: Vec<ContainerView>,
     filters: &Filters,
@@ -215,7 +214,7 @@ fn exposed(c: &ContainerView, value: &str) -> bool {
     ports.any(|port| port.protocol.to_string() == protocol && (from..=to).contains(&port.number))
 }
 
-/// Whether a stopped container matches the filters of a prune.
+/// Returns whether an object's labels and creation time match the prune filters.
 pub(crate) fn prunable(
     labels: &std::collections::BTreeMap<String, String>,
     created: Timestamp,
@@ -227,7 +226,7 @@ pub(crate) fn prunable(
         && filters.get("label!").is_none_or(|v| !v.iter().any(|v| label_matches(labels, v)))
 }
 
-/// Refuses keys that are not allowed here.
+/// Rejects filter keys that are not in `allowed`.
 pub(crate) fn only(filters: &Filters, allowed: &[&str]) -> Result<()> {
     match filters.keys().find(|key| !allowed.contains(&key.as_str())) {
         Some(key) => Err(parameter(format!("invalid filter '{key}'"))),
@@ -235,7 +234,7 @@ pub(crate) fn only(filters: &Filters, allowed: &[&str]) -> Result<()> {
     }
 }
 
-/// The time of a prune's `until` filter: an RFC 3339 time, Unix seconds, or a Go duration before now.
+/// Parses the `until` prune filter: an RFC 3339 timestamp, Unix seconds, or a Go duration before `now`.
 pub(crate) fn until(filters: &Filters, now: Timestamp) -> Result<Option<Timestamp>> {
     let Some(values) = filters.get("until") else { return Ok(None) };
     let [text] = &values[..] else { return Err(parameter("more than one until filter specified")) };
@@ -251,8 +250,7 @@ pub(crate) fn until(filters: &Filters, now: Timestamp) -> Result<Option<Timestam
     now.checked_sub(age).map(Some).map_err(|error| invalid(format!("invalid until filter '{text}'"), error))
 }
 
-/// Whether a volume matches `name`, `driver` and `label`. The caller passes whether it is in use, for
-/// `dangling`.
+/// Returns whether a volume matches the filters. `used` determines the result of the `dangling` filter.
 pub(crate) fn volume(v: &VolumeView, filters: &Filters, names: &NameFilter, used: bool) -> bool {
     filters.iter().all(|(key, values)| {
         values.is_empty()
@@ -267,7 +265,7 @@ pub(crate) fn volume(v: &VolumeView, filters: &Filters, names: &NameFilter, used
     })
 }
 
-/// Whether a health state counts as usable (for other parts of the node).
+/// Returns whether a container is ready, meaning that it is healthy or has no health check.
 pub fn is_ready(health: Option<HealthStatus>) -> bool {
     health.is_none_or(|status| status == HealthStatus::Healthy)
 }

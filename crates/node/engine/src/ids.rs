@@ -1,21 +1,20 @@
-//! The host's ids for containers with a user namespace (subuid(5)).
+//! Host UID and GID ranges for containers with a user namespace (see subuid(5)).
 //!
-//! No file of the engine has such an id on the disk, because mounts shift the owners. So the host needs no account for them.
-//! Files in folders of the host do get them, so a container keeps its own ids until it is removed.
+//! Engine-managed files use ID-mapped mounts and never have these IDs on disk, so no host account is needed.
+//! Files in bind-mounted host directories do get them, so a container keeps its range until it is removed.
 
 use crate::error::{Error, Result, io, parameter};
 pub use gantry_linux::userns::IdMap;
 use gantry_linux::userns::{stacked, subordinate};
 use std::collections::BTreeSet;
 
-/// The ids of one container.
 const IDS_PER_CONTAINER: u32 = 1 << 16;
-/// Ids that neither useradd nor systemd gives away (systemd's UIDS-GIDS.md).
+/// IDs that neither useradd nor systemd allocates (see systemd's UIDS-GIDS.md).
 const UNASSIGNED_IDS: std::ops::Range<u32> = 0x7000_0000..0x7ffe_0000;
-/// The account that dockerd makes for `default`.
+/// The account that dockerd creates for `--userns-remap=default`.
 const DOCKER_REMAP_USER: &str = "dockremap";
 
-/// A file of accounts; empty if the host has none.
+/// Reads an account file, treating a missing file as empty.
 fn read(path: &str) -> Result<String> {
     match std::fs::read_to_string(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(String::new()),
@@ -23,7 +22,12 @@ fn read(path: &str) -> Result<String> {
     }
 }
 
-/// The ranges that one of the files gives to an account, which either may name by its number.
+/// Returns an account's subordinate ID ranges as `(first, count)` pairs. Accounts match by name or numeric
+/// ID. Pass [`USER_FILES`] or [`GROUP_FILES`] as the second argument.
+///
+/// # Errors
+///
+/// Fails if a file cannot be read or the account has no ranges.
 pub fn ranges_of(account: &str, (accounts, ranges): (&str, &str)) -> Result<Vec<(u32, u32)>> {
     let accounts = read(accounts)?;
     let mut known = accounts.lines().filter_map(|line| {
@@ -35,18 +39,23 @@ pub fn ranges_of(account: &str, (accounts, ranges): (&str, &str)) -> Result<Vec<
     if found.is_empty() {
         let name = names[0];
         return Err(parameter(format!(
-            "find ids for {name}: {ranges} has no line such as {name}:100000:65536"
+            "no subordinate IDs for {name}: {ranges} needs an entry such as {name}:100000:65536"
         )));
     }
     Ok(found)
 }
 
-/// The files for users.
+/// Paths of the user database and the subordinate UID file.
 pub const USER_FILES: (&str, &str) = ("/etc/passwd", "/etc/subuid");
-/// The files for groups.
+/// Paths of the group database and the subordinate GID file.
 pub const GROUP_FILES: (&str, &str) = ("/etc/group", "/etc/subgid");
 
-/// The ids for `userns-remap`: `default`, `user` or `user:group`.
+/// Resolves a `userns-remap` setting (`default`, `user` or `user:group`) to an ID mapping.
+///
+/// # Errors
+///
+/// Fails if the account files cannot be read, the user or group has no subordinate IDs, or no free range is
+/// left for `default`.
 pub fn remap(setting: &str) -> Result<IdMap> {
     if setting == "default" {
         return remap(DOCKER_REMAP_USER)
@@ -58,8 +67,10 @@ pub fn remap(setting: &str) -> Result<IdMap> {
     Ok(IdMap { uids, gids: stacked(ranges_of(group.unwrap_or(setting), groups)?) })
 }
 
-/// The first id of a block that no account has, and that is none of these. It is never that of `default`, because that setting
-/// may come later. The search begins at a place that follows from the container's id, so a removed one's block is not the next.
+/// Returns the first ID of a block that is neither assigned to an account nor in `taken`.
+///
+/// The block for `userns-remap=default` is skipped because that setting may be enabled later. The choice is
+/// derived from the container ID to avoid immediately reusing a removed container's block.
 pub(crate) fn unused(container: &str, taken: &BTreeSet<u32>) -> Result<u32> {
     let given = given()?;
     let free: Vec<u32> = spare(&given).skip(1).filter(|first| !taken.contains(first)).collect();
@@ -67,21 +78,21 @@ pub(crate) fn unused(container: &str, taken: &BTreeSet<u32>) -> Result<u32> {
     drawn.checked_rem(free.len()).map(|place| free[place]).ok_or_else(none_left)
 }
 
-/// The block that begins with this id.
+/// Returns the mapping for the block that starts at `first`.
 pub(crate) fn block(first: u32) -> IdMap {
     IdMap { uids: vec![(0, first, IDS_PER_CONTAINER)], gids: vec![(0, first, IDS_PER_CONTAINER)] }
 }
 
 fn none_left() -> Error {
-    parameter("find ids for a user namespace: all spare ones are in use")
+    parameter("no free ID range is left for a user namespace")
 }
 
-/// The ranges of all accounts.
+/// Returns the subordinate ID ranges of all accounts.
 fn given() -> Result<Vec<(u32, u32)>> {
     Ok(subordinate(&[read(USER_FILES.1)?, read(GROUP_FILES.1)?].join("\n"), |_| true))
 }
 
-/// The first ids of the blocks that no account has.
+/// Returns the first ID of each block that is not assigned to an account.
 fn spare(given: &[(u32, u32)]) -> impl Iterator<Item = u32> {
     let is_given = |block: u32| {
         given.iter().any(|(first, count)| *first < block + IDS_PER_CONTAINER && block < first + count)

@@ -1,4 +1,4 @@
-//! The containers by id and by name, with their records.
+//! Container lookup by ID and name, and persistence of container records.
 
 use crate::container::Container;
 use crate::context::Context;
@@ -11,7 +11,7 @@ use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// The containers of one engine.
+/// An engine's containers, indexed by ID and name.
 pub(crate) struct ContainerIndex {
     context: Arc<Context>,
     index: RwLock<Entries>,
@@ -25,7 +25,7 @@ struct Entries {
 }
 
 impl ContainerIndex {
-    /// An empty directory.
+    /// Creates an empty index.
     pub fn new(context: Arc<Context>) -> Self {
         Self { context, index: RwLock::default() }
     }
@@ -38,12 +38,12 @@ impl ContainerIndex {
         self.index.write()
     }
 
-    /// All containers in arbitrary order.
+    /// Returns all containers in unspecified order.
     pub fn all(&self) -> Vec<Arc<Container>> {
         self.read().by_id.values().cloned().collect()
     }
 
-    /// A container by its complete id, its name, or a unique prefix of its id.
+    /// Looks up a container by full ID, name or unique ID prefix.
     pub fn find(&self, reference: &str) -> Result<Arc<Container>> {
         let index = self.read();
         let reference = reference.strip_prefix('/').unwrap_or(reference);
@@ -69,14 +69,14 @@ impl ContainerIndex {
         }
     }
 
-    /// A container's host name. As in Docker, a container in the host's network has the host's name unless it
-    /// requests its own. One in another container's network has that container's name.
+    /// Returns a container's hostname. As in Docker, it defaults to that of the host or container whose
+    /// network namespace is joined.
     pub fn hostname_of(&self, record: &Record) -> String {
         match &record.spec.network {
             _ if !record.spec.hostname.is_empty() => record.hostname(),
             NetworkMode::Host => host_name(),
             NetworkMode::Container(other) => {
-                // If the other container was removed meanwhile, this one can't start either.
+                // The fallback hardly matters: this container cannot start if the other one was removed.
                 self.find(other).map_or_else(|_| record.hostname(), |other| other.record().hostname())
             }
             NetworkMode::None | NetworkMode::Sandbox(_) | NetworkMode::Named(_) => record.hostname(),
@@ -108,7 +108,7 @@ impl ContainerIndex {
         index.by_id.insert(container.id.to_string(), container);
     }
 
-    /// Removes a container from the directory.
+    /// Removes a container from the index.
     pub fn forget(&self, container: &Container) {
         let name = container.name();
         let mut index = self.write();
@@ -124,18 +124,19 @@ impl ContainerIndex {
         }
     }
 
-    /// Writes a container's record soon. The writer logs errors.
+    /// Queues a record write for immediate commit without waiting for it. The writer logs errors.
     pub fn save_soon(&self, container: &Container) {
         drop(self.write_record(container, CommitMode::Now));
     }
 
-    /// The same for news that the monitor's folder has too: the start or the end of a run.
+    /// Queues a record write that may be delayed. Use this for starts and exits, which can be recovered from
+    /// the run directory.
     pub fn save_later(&self, container: &Container) {
         drop(self.write_record(container, CommitMode::WithNext));
     }
 
-    /// The record's lock is held until the write is queued, so the newest state is written last. Nothing is
-    /// written for a container that is being removed: that would bring back its record.
+    /// Queues a write while holding the record lock, so that the newest state is written last. Skips
+    /// containers that are being removed, since a write would recreate the record.
     fn write_record(
         &self,
         container: &Container,
@@ -162,7 +163,7 @@ impl ContainerIndex {
     }
 }
 
-/// The host's name.
+/// Returns the node's hostname.
 pub(crate) fn host_name() -> String {
     let name = rustix::system::uname();
     name.nodename().to_string_lossy().into_owned()

@@ -1,13 +1,16 @@
-//! A task names images, volumes and containers, and its node finds them later. If its maker may use only things with certain
-//! labels, the request carries their keys. So the node refuses what is somebody else's, whoever has the name by then.
+//! Node-side ownership checks for the images, volumes and containers that a task references.
+//!
+//! Names are resolved on the node, by which time they may refer to another owner's objects. If a user is
+//! restricted to objects with certain labels, the request carries those label keys and the node rejects any
+//! mismatch.
 
 use crate::error::{Conflict, Error, Result};
 use std::collections::BTreeMap;
 
-/// A label of a request, with keys of its other labels between commas. The volume, or the containers that a container names,
-/// must have the same values for these.
+/// Label that holds a comma-separated list of label keys. Referenced volumes and containers must have the
+/// same values for these keys as the request.
 pub const LABEL_SAME: &str = "gantry.same";
-/// The same for a container's images, which may also lack the labels.
+/// Like [`LABEL_SAME`], but for a container's images. Images without the listed labels are also accepted.
 pub const LABEL_SAME_IMAGE: &str = "gantry.same.image";
 
 type Labels = BTreeMap<String, String>;
@@ -21,14 +24,14 @@ fn mismatch_error(kind: &'static str, name: &str, key: &str, own: &Labels) -> Er
     Conflict::SomebodyElses { kind, name: name.to_owned(), label: format!("{key}={value}") }.into()
 }
 
-/// Refuses a thing whose labels differ from those of a request.
+/// Rejects an object whose ownership labels differ from the request's.
 pub(crate) fn check(kind: &'static str, name: &str, other: &Labels, own: &Labels) -> Result<()> {
     keys(own, LABEL_SAME)
         .find(|key| other.get(*key) != own.get(*key))
         .map_or(Ok(()), |key| Err(mismatch_error(kind, name, key, own)))
 }
 
-/// Refuses an image that another owner's label is on.
+/// Rejects an image labeled with a different owner.
 pub(crate) fn check_image(name: &str, other: &Labels, own: &Labels) -> Result<()> {
     let differs = |key: &&str| other.get(*key).is_some_and(|value| own.get(*key) != Some(value));
     keys(own, LABEL_SAME_IMAGE)

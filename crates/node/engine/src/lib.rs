@@ -1,26 +1,47 @@
-//! Containers, processes, volumes, logs, events and statistics of one node. This crate knows nothing about
-//! HTTP or clusters.
+//! The node-local container engine: containers, execs, volumes, logs, events and statistics. It is
+//! independent of the HTTP API and the cluster.
 //!
-//! [`Engine`] is the entry point, and has five parts. Each owns its state and its tasks. Modules import only
-//! from modules further down in this table (`cargo xtask check`):
+//! [`Engine`] is the entry point. It is opened from an [`EngineConfig`] and has five components, each owning
+//! its state and tasks: [`Containers`], [`Processes`], [`Volumes`], [`ManagedPlugins`] and [`Sandboxes`].
 //!
-//! | module | what it holds |
-//! |---|---|
-//! | `engine` | the parts, opened and closed together |
-//! | `containers` | the life of containers: each has a record (its specification and state) and, while it runs, a monitor process that the engine can lose and find again |
-//! | `processes` | exec; attached clients; logs |
-//! | `plugins` | managed plug-ins: their packages and processes |
-//! | `volumes` | volumes and their drivers |
-//! | `sandboxes` | network namespaces, and the source of attachments to networks of the cluster |
-//! | `index`, `links` | all containers by id and name, and their links |
-//! | `container`, `run`, `monitor` | one container in memory, its process, the monitor's socket |
-//! | `context`, `record`, `claims`, `dirs` | what all parts share: configuration, database, who has which device, folders |
-//! | `spec`, `rootfs`, `devices`, `cdi`, `ids`, `apparmor`, `selinux`, `quota`, `log_driver`, `filter`, `signal` | how a specification is applied |
-//! | `request`, `view`, `stats`, `events`, `config`, `error` | requests and answers |
+//! # Invariants
 //!
-//! Tasks: each running container and exec has one that waits for its end, and so has each health check and
-//! each pending restart, and each log that goes to a receiver. One compresses logs, one looks for devices, and a thread commits records. All of them end when [`Engine::close`] is called, but the
-//! containers keep running.
+//! - Every container has a persistent record of its spec and state.
+//! - Every running container has a separate monitor process. Containers keep running when the engine stops,
+//!   and [`Engine::open`] reconnects to them.
+//! - [`Engine::close`] stops all background work: exit watchers, health checks, pending restarts, log
+//!   forwarding and compression, device polling, and the database writer thread.
+//!
+//! # Modules
+//!
+//! A module may only import from modules further down this list (enforced by `cargo xtask check`).
+//!
+//! - `engine`: opens and closes the components
+//! - `containers`: container lifecycle
+//! - `processes`: exec, attach and logs
+//! - `plugins`: managed plugin packages and processes
+//! - `volumes`: volumes and volume drivers
+//! - `sandboxes`: network namespaces and cluster network attachments
+//! - `index`, `links`: container lookup by ID and name, and legacy links
+//! - `container`, `run`, `monitor`: in-memory container state, process handles and the monitor client
+//! - `context`, `record`, `claims`, `dirs`: shared configuration, database, device claims and directories
+//! - `spec`, `rootfs`, `devices`, `cdi`, `ids`, `apparmor`, `selinux`, `quota`, `log_driver`, `filter`,
+//!   `signal`: interpreting and applying container settings
+//! - `request`, `view`, `stats`, `events`, `config`, `error`: public data types
+//!
+//! # Examples
+//!
+//! Match an event against `docker events` filters:
+//!
+//! ```
+//! use gantry_engine::{Event, Filters};
+//!
+//! let filters = Filters::from([("container".to_owned(), vec!["web".to_owned()])]);
+//! let event = Event::local("container", "start", "4f66ad9a0b2e").with("name", "web");
+//!
+//! assert!(event.matches(&filters));
+//! assert!(!Event::local("volume", "create", "web").matches(&filters));
+//! ```
 
 pub mod apparmor;
 mod cdi;

@@ -1,8 +1,8 @@
-//! Links on the default bridge network, which has no resolver. The linked container's names are in the hosts
-//! file, and its ports and variables in the environment, by the rules of Docker's legacy links.
+//! Docker's legacy links on the default bridge network, which has no DNS resolver. The target's names are
+//! added to /etc/hosts, and its ports and variables to the environment.
 //!
-//! A record stores such a link as `ID:ALIAS`, so that it still works after a rename. In other networks, a
-//! link is a name for the resolver (`containers::endpoints::place_links`).
+//! Links are stored as `ID:ALIAS` so that they survive renames. On other networks a link is a DNS alias (see
+//! `containers::endpoints::place_links`).
 
 use crate::container::Container;
 use crate::error::{Conflict, Result};
@@ -14,13 +14,13 @@ use std::fmt::Write;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The links of a container on the default bridge network.
+/// Returns a container's links on the default bridge network.
 pub(crate) fn for_record(record: &Record) -> impl Iterator<Item = &Link> + '_ {
     let here = record.spec.network.is_bridge();
     record.spec.links.iter().filter(move |_| here)
 }
 
-/// Its addresses on the default bridge network, if it runs: IPv4 first.
+/// Returns a running container's addresses on the default bridge network, IPv4 first.
 fn addresses(record: &Record) -> Vec<IpAddr> {
     let endpoint = record.networks.get(NetworkMode::BRIDGE).and_then(|member| member.endpoint.as_ref());
     let of = |family| Some(endpoint?.address(family)?.ip.address());
@@ -28,14 +28,14 @@ fn addresses(record: &Record) -> Vec<IpAddr> {
 }
 
 impl ContainerIndex {
-    /// The containers that this one is linked to, without those that were removed since.
+    /// Returns the link targets that still exist, with their aliases.
     fn linked(&self, record: &Record) -> Vec<(Arc<Container>, String)> {
         for_record(record)
             .filter_map(|link| Some((self.find(&link.container).ok()?, link.alias.clone())))
             .collect()
     }
 
-    /// Refuses a start if a linked container does not run, because it has no address.
+    /// Fails if a link target is not running, since it then has no address.
     pub fn check_links(&self, record: &Record) -> Result<()> {
         match self.linked(record).into_iter().find(|(child, _)| child.run().is_none()) {
             None => Ok(()),
@@ -48,7 +48,7 @@ impl ContainerIndex {
         }
     }
 
-    /// Lines for the hosts file of a container.
+    /// Returns the /etc/hosts lines for a container's links.
     pub fn link_hosts(&self, record: &Record) -> String {
         let mut lines = String::new();
         for (child, alias) in self.linked(record) {
@@ -65,7 +65,7 @@ impl ContainerIndex {
         lines
     }
 
-    /// Environment variables that describe the linked containers.
+    /// Returns the environment variables for a container's links.
     pub fn link_environment(&self, record: &Record) -> Vec<String> {
         let linked = self.linked(record);
         linked
@@ -74,7 +74,7 @@ impl ContainerIndex {
             .collect()
     }
 
-    /// The links in inspect's form.
+    /// Returns the links in the format used by inspect.
     pub fn shown_links(&self, record: &Record) -> Vec<Link> {
         if !record.spec.network.is_bridge() {
             return record.spec.links.clone();
@@ -87,13 +87,12 @@ impl ContainerIndex {
     }
 }
 
-/// Docker's environment variables for a link, such as `DB_PORT_5432_TCP_ADDR`, and the other container's own
-/// variables.
+/// Returns Docker's link variables, such as `DB_PORT_5432_TCP_ADDR`, plus the target's own environment.
 fn environment(child: &Record, parent: &str, alias: &str) -> Vec<String> {
     let Some(address) = addresses(child).first().copied() else { return Vec::new() };
     let prefix = alias.to_uppercase().replace('-', "_");
     let mut ports: Vec<_> = child.spec.program.exposed_ports.iter().collect();
-    // TCP ports come first, because most programs need them.
+    // List TCP ports first, since most applications use them.
     ports.sort_unstable_by_key(|port| (port.protocol != Transport::Tcp, port.number));
     let mut all = Vec::new();
     if let Some(Port { number, protocol }) = ports.first() {

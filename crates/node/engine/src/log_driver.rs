@@ -1,5 +1,5 @@
-//! Log drivers: where a container's output goes. `json-file` and `local` write a file, and `none` does nothing. All others send
-//! it to a receiver (`gantry_logging`), and keep the same kind of file as a cache for `docker logs`.
+//! Log driver selection and options. `json-file` and `local` write to a file, and `none` discards output. All
+//! other drivers forward it through `gantry_logging` and keep a local cache for `docker logs`.
 
 use crate::config::EngineConfig;
 use crate::error::{Result, invalid, parameter, rejected};
@@ -8,27 +8,28 @@ use gantry_logging::Origin;
 use gantry_model::container::Log;
 use std::collections::BTreeMap;
 
-/// Options of a log in the user's form.
+/// Unparsed `--log-opt` values.
 type Options = BTreeMap<String, String>;
 
-/// The drivers without a receiver.
+/// Drivers that do not forward logs.
 const LOCAL_DRIVERS: [&str; 3] = ["json-file", "local", "none"];
-/// The beginning of the options for the cache.
+/// Prefix of the options that configure the local cache.
 const CACHE_PREFIX: &str = "cache-";
 
-/// The names of the built-in drivers.
+/// Returns the sorted names of the built-in log drivers.
 pub fn log_drivers() -> Vec<&'static str> {
     let mut all = [LOCAL_DRIVERS.as_slice(), &gantry_logging::NAMES].concat();
     all.sort_unstable();
     all
 }
 
-/// Whether the output goes to a receiver.
+/// Returns whether the driver forwards logs to an external destination.
 pub(crate) fn is_forwarded(log: &Log) -> bool {
     !LOCAL_DRIVERS.contains(&log.driver.as_str())
 }
 
-/// Fills in the daemon's defaults. Its options are those of its own driver, but the cache is the same for all.
+/// Applies the daemon's log defaults. Cache options apply to every forwarding driver, and other options only
+/// to the default driver.
 pub(crate) fn complete(log: &mut Log, defaults: &EngineConfig) {
     if log.driver.is_empty() {
         log.driver.clone_from(&defaults.default_log_driver);
@@ -44,23 +45,32 @@ pub(crate) fn complete(log: &mut Log, defaults: &EngineConfig) {
     }
 }
 
-/// Refuses defaults with which no container could be created.
+/// Validates the daemon's default log configuration.
+///
+/// # Errors
+///
+/// Fails if a driver or cache option is unknown or invalid, or a required option is missing.
 pub fn check_log_defaults(defaults: &EngineConfig) -> Result<()> {
     let mut log = Log::default();
     complete(&mut log, defaults);
-    // A plug-in may be installed later.
+    // Do not require the driver to exist, since its plugin may be installed later.
     read(&log, defaults)?;
     file(&defaults.default_log_options, CACHE_PREFIX, defaults).map(drop)
 }
 
-/// Refuses options with which no node could create a container. The node's defaults may still add one that is required.
+/// Validates log options independently of any node. Required options may be missing, since a node's defaults
+/// can supply them.
+///
+/// # Errors
+///
+/// Fails if an option is unknown or has an invalid value.
 pub fn check_log_options(log: &Log, defaults: &EngineConfig) -> Result<()> {
     let is_incomplete =
         || matches!(gantry_logging::check(&log.driver, &log.options), Err(gantry_logging::Error::Missing(_)));
     if log.driver.is_empty() || is_incomplete() { Ok(()) } else { read(log, defaults).map(drop) }
 }
 
-/// Chooses the file of a container's log. Unknown options are refused. Also returns warnings for the user.
+/// Validates a container's log configuration. Returns the local log file settings and any warnings.
 pub(crate) fn choose(log: &Log, defaults: &EngineConfig) -> Result<(LogChoice, Vec<String>)> {
     if !log_drivers().contains(&log.driver.as_str()) && defaults.plugins.known_as(&log.driver).is_none() {
         return Err(parameter(format!("logger: no log driver named '{}' is registered", log.driver)));
@@ -91,7 +101,7 @@ fn read(log: &Log, defaults: &EngineConfig) -> Result<(LogChoice, Vec<String>)> 
     Ok((file(&log.options, "", defaults)?, warnings(&log.options)))
 }
 
-/// What a receiver may learn about a container.
+/// Returns the container metadata that is available to log drivers.
 pub(crate) fn origin(record: &Record) -> Origin {
     let mut words = record.spec.program.command_line().into_iter();
     Origin {
@@ -109,17 +119,17 @@ pub(crate) fn origin(record: &Record) -> Origin {
     }
 }
 
-/// An option with the words that Docker takes for yes and no.
+/// Parses a boolean option, accepting the same values as Docker.
 fn switch(options: &Options, key: &str) -> Result<Option<bool>> {
     let read = |text: &String| match text.to_ascii_lowercase().as_str() {
         "1" | "t" | "true" => Ok(true),
         "0" | "f" | "false" => Ok(false),
-        _ => Err(parameter(format!("invalid log opt {key}: {text:?}; true or false"))),
+        _ => Err(parameter(format!("invalid log opt {key}: {text:?}; expected true or false"))),
     };
     options.get(key).map(read).transpose()
 }
 
-/// Docker's json-file format with rotation, by the options whose names have a prefix.
+/// Parses json-file rotation settings from the options that start with `prefix`.
 fn file(options: &Options, prefix: &str, defaults: &EngineConfig) -> Result<LogChoice> {
     let max_size = match options.get(&format!("{prefix}max-size")).map(String::as_str) {
         None => defaults.default_log_max_size,
@@ -131,16 +141,20 @@ fn file(options: &Options, prefix: &str, defaults: &EngineConfig) -> Result<LogC
         None => defaults.default_log_max_file,
         Some(text) => match text.parse() {
             Ok(count @ 1..=1000) => count,
-            _ => return Err(parameter(format!("invalid log opt {prefix}max-file: {text:?}; at least 1"))),
+            _ => {
+                return Err(parameter(format!(
+                    "invalid log opt {prefix}max-file: {text:?}; expected a number from 1 to 1000"
+                )));
+            }
         },
     };
     let compress = switch(options, &format!("{prefix}compress"))?.unwrap_or(defaults.default_log_compress);
     Ok(LogChoice::JsonFile { max_size, max_file, compress })
 }
 
-/// Options that have no effect on a file, as sentences for the user.
+/// Returns warnings for options that file-based drivers ignore.
 fn warnings(options: &Options) -> Vec<String> {
-    // With these values, the options request the normal behaviour.
+    // These values match the default behavior and need no warning.
     const NO_OP_VALUES: [(&str, &str); 3] = [("mode", "blocking"), ("max-buffer-size", ""), ("tag", "")];
     let given = NO_OP_VALUES.iter().filter_map(|(key, anyway)| options.get_key_value(*key).zip(Some(anyway)));
     given

@@ -1,4 +1,5 @@
-//! The engine's side of a monitor: starting it, giving the start order, and using its socket.
+//! The engine's side of the monitor protocol: spawning a monitor, sending commands and attaching to its
+//! socket.
 
 use crate::error::{Error, Result, io};
 use crate::request::{Frame, ResultStream, StdStream};
@@ -20,14 +21,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-/// Longer than any normal create takes. A monitor that is silent for this long is broken.
+/// Maximum wait for a monitor report. Longer than any normal container creation.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
-/// How many frames the daemon buffers for an attached client that does not read. After that, the monitor
-/// waits. A frame has at most 16 KiB.
+/// Number of frames (up to 16 KiB each) buffered for a slow client before backpressure reaches the monitor.
 const CLIENT_BUFFER_FRAMES: usize = 8;
 const INPUT_BUFFER: usize = 32 * 1024;
 
-/// A monitor that was started and still has reports to send.
+/// A newly spawned monitor that has not yet sent all its startup reports.
 #[derive(Debug)]
 pub(crate) struct SpawnedMonitor {
     id: String,
@@ -36,10 +36,10 @@ pub(crate) struct SpawnedMonitor {
     stdout: BufReader<ChildStdout>,
 }
 
-/// Starts the monitor of a folder, which must exist. It waits for its configuration. Its own start takes as long as all that
-/// the engine does meanwhile. Dropping it ends it.
+/// Spawns a monitor in the existing directory `dir`. The monitor waits for its configuration, so its startup
+/// overlaps with the engine's setup work. Dropping the handle before the start makes it exit.
 ///
-/// This works like vfork (without `pre_exec`), so the size of the daemon does not matter.
+/// Avoids `pre_exec` to get vfork semantics, so the cost is independent of the daemon's memory size.
 pub(crate) fn spawn(executable: &Path, id: &str, dir: &Path) -> Result<SpawnedMonitor> {
     spawn_with(executable, id, dir, &[])
 }
@@ -47,7 +47,7 @@ pub(crate) fn spawn(executable: &Path, id: &str, dir: &Path) -> Result<SpawnedMo
 /// A listening socket with its name.
 pub(crate) type NamedSocket = (String, Arc<OwnedFd>);
 
-/// The same for a monitor that inherits sockets. If there are any, the daemon has to fork.
+/// Spawns a monitor that inherits `sockets`. Passing any sockets requires a full fork.
 pub(crate) fn spawn_with(
     executable: &Path,
     id: &str,
@@ -61,30 +61,32 @@ pub(crate) fn spawn_with(
         let (names, fds): (Vec<_>, Vec<_>) =
             sockets.iter().map(|(name, fd)| (name.as_str(), fd.as_fd())).unzip();
         command.env("LISTEN_FDNAMES", names.join(":"));
-        with_descriptors(command.as_std_mut(), &fds).map_err(io("give sockets to monitor", executable))?;
+        with_descriptors(command.as_std_mut(), &fds).map_err(io("pass sockets to monitor", executable))?;
     }
     let mut child = command
         .arg0("gantry-runtime")
         .args(["monitor", "--early"])
         .arg(dir)
-        // It is the daemon's. runc would give it to the container, and wait until that says it is ready.
+        // This socket is meant for the daemon. runc would pass it to the container and wait for a readiness
+        // notification.
         .env_remove("NOTIFY_SOCKET")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(log)
         .spawn()
         .map_err(io("start monitor", executable))?;
-    let missing = || Error::Monitor { id: id.to_owned(), reason: "its pipes are missing".to_owned() };
+    let missing =
+        || Error::Monitor { id: id.to_owned(), reason: "stdin or stdout pipe is missing".to_owned() };
     let stdin = child.stdin.take().ok_or_else(missing)?;
     let stdout = child.stdout.take().ok_or_else(missing)?;
     reap(child);
     Ok(SpawnedMonitor { id: id.to_owned(), dir: dir.to_owned(), stdin, stdout: BufReader::new(stdout) })
 }
 
-/// Name of the file for a monitor's output besides its reports.
+/// File that receives the monitor's stderr.
 const LOG_FILE: &str = "monitor.log";
 
-/// A monitor is a child of the daemon. If it ends while the daemon runs, it must be reaped.
+/// Reaps the monitor in the background when it exits.
 fn reap(mut child: Child) {
     gantry_task::spawn(async move {
         let _ = child.wait().await;
@@ -92,7 +94,7 @@ fn reap(mut child: Child) {
 }
 
 impl SpawnedMonitor {
-    /// Gives the monitor its configuration.
+    /// Writes the monitor's configuration and notifies the monitor.
     pub async fn configure(&mut self, config: &MonitorConfig) -> Result<()> {
         let json = serde_json::to_vec(config).map_err(|source| Error::Document {
             operation: format!("write the monitor configuration of {}", self.id),
@@ -109,11 +111,11 @@ impl SpawnedMonitor {
         let read = tokio::time::timeout(REPORT_TIMEOUT, self.stdout.read_line(&mut line)).await;
         let failed = |reason: String| Error::Monitor { id: self.id.clone(), reason };
         match read {
-            Err(_) => Err(failed(format!("it did not report within {} s", REPORT_TIMEOUT.as_secs()))),
-            Ok(Err(error)) => Err(failed(format!("its report could not be read: {error}"))),
-            Ok(Ok(0)) => Err(failed(format!("it ended without a report{}", self.log_tail()))),
+            Err(_) => Err(failed(format!("no report received within {}s", REPORT_TIMEOUT.as_secs()))),
+            Ok(Err(error)) => Err(failed(format!("failed to read report: {error}"))),
+            Ok(Ok(0)) => Err(failed(format!("exited without a report{}", self.log_tail()))),
             Ok(Ok(_)) => {
-                Report::from_line(&line).map_err(|error| failed(format!("it reported {line:?}: {error}")))
+                Report::from_line(&line).map_err(|error| failed(format!("invalid report {line:?}: {error}")))
             }
         }
     }
@@ -126,7 +128,7 @@ impl SpawnedMonitor {
         }
     }
 
-    /// Gives the start order for a created container.
+    /// Sends the command to start the created process.
     pub async fn send_start(&mut self) -> Result<()> {
         self.send_command(START_COMMAND).await
     }
@@ -135,12 +137,12 @@ impl SpawnedMonitor {
         let written = self.stdin.write_all(order.as_bytes()).await;
         written.map_err(|error| Error::Monitor {
             id: self.id.clone(),
-            reason: format!("it did not take the order {:?}: {error}{}", order.trim(), self.log_tail()),
+            reason: format!("failed to send command {:?}: {error}{}", order.trim(), self.log_tail()),
         })
     }
 }
 
-/// Connects to a monitor, and subscribes to some of its output.
+/// Connects to a monitor and subscribes to the `wanted` streams.
 pub(crate) async fn connect(dir: &Path, wanted: Subscription) -> std::io::Result<UnixStream> {
     let mut stream = UnixStream::connect(dir.join(ATTACH_SOCKET)).await?;
     stream.write_all(&frame::encode_subscribe(wanted)).await?;
@@ -151,11 +153,11 @@ pub(crate) async fn connect(dir: &Path, wanted: Subscription) -> std::io::Result
 pub(crate) async fn resize(dir: &Path, rows: u16, columns: u16) -> std::io::Result<()> {
     let mut stream = UnixStream::connect(dir.join(ATTACH_SOCKET)).await?;
     stream.write_all(&frame::encode_resize(rows, columns)).await?;
-    // The monitor does not answer this. Closing the sending side ensures that the frame was delivered.
+    // The monitor sends no response. Shutting down the write side ensures that the frame is delivered.
     stream.shutdown().await
 }
 
-/// Waits for the exit frame; `None` if the connection breaks first.
+/// Waits for the exit frame. Returns `None` if the connection is lost first.
 pub(crate) async fn wait_exit(mut stream: UnixStream) -> Option<ExitStatus> {
     loop {
         let (kind, payload) = read_frame(&mut stream).await.ok()??;
@@ -180,7 +182,7 @@ async fn read_frame(
     Ok(Some((head.kind, payload)))
 }
 
-/// The engine's side of a client's attachment. It is joined to a monitor's socket, now or when the container
+/// The engine's side of an attachment. Connected to the monitor either immediately or when the container
 /// starts.
 pub(crate) struct Client {
     wanted: Subscription,
@@ -188,14 +190,14 @@ pub(crate) struct Client {
     input: Option<Input>,
 }
 
-/// How a client is joined to a process.
+/// Options for connecting a client to a process.
 pub(crate) struct JoinOptions {
     /// Called after the detach keys were pressed.
     pub detached: Box<dyn FnOnce() + Send>,
-    /// Resolves when the end of the process has been recorded. Clients ask for it as soon as the output ends,
-    /// so the output ends only after that.
+    /// Resolves once the exit is recorded. The output stays open until then, because clients query the exit
+    /// code as soon as it closes.
     pub recorded: BoxFuture<'static, ()>,
-    /// Whether the client attached before the start. Then the process waits for it without a time limit.
+    /// Whether the client attached before the start. Such a client may apply backpressure indefinitely.
     pub own: bool,
 }
 
@@ -206,24 +208,24 @@ struct Input {
     keys: Option<DetachKeys>,
 }
 
-/// The options of an attachment.
+/// Stream selection and input handling for an attachment.
 pub(crate) struct ClientOptions {
     pub stdin: bool,
     pub stdout: bool,
     pub stderr: bool,
     pub close_stdin: bool,
-    /// Keys that detach. Only terminals have them.
+    /// Detach key sequence. Only set for TTYs.
     pub detach_keys: Option<Vec<u8>>,
 }
 
-/// The client's ends of input and output.
+/// The client's side of an attachment.
 pub(crate) struct ClientStreams {
     pub input: Option<Box<dyn AsyncWrite + Send + Unpin>>,
     pub output: ResultStream<Frame>,
 }
 
 impl Client {
-    /// Creates both sides. A limited amount of output is buffered while the client does not read.
+    /// Creates both sides of an attachment, with a bounded output buffer.
     pub fn new(options: ClientOptions) -> (Client, ClientStreams) {
         let (output, frames) = mpsc::channel(CLIENT_BUFFER_FRAMES);
         let (input, source) = if options.stdin {
@@ -244,7 +246,8 @@ impl Client {
         (Client { wanted, output, input: source }, ends)
     }
 
-    /// Joins the client to a monitor. The tasks end with the process or the client, or after the detach keys.
+    /// Connects the client to a monitor and copies data in the background until the process exits or the
+    /// client disconnects or detaches.
     pub async fn join(self, dir: &Path, joining: JoinOptions) -> std::io::Result<()> {
         let JoinOptions { detached, recorded, own } = joining;
         let wanted = if own { self.wanted.with(Subscription::BLOCKING) } else { self.wanted };
@@ -264,8 +267,7 @@ impl Client {
                 pump.abort();
                 detached();
             }
-            // The sending side stays open as long as output is wanted. Otherwise the client could look
-            // disconnected.
+            // Keep the write side open while output is being read, or the client could appear disconnected.
             over.cancelled().await;
             drop(to);
         });
@@ -273,8 +275,7 @@ impl Client {
     }
 }
 
-/// Copies output to its end. If the connection ends before the process, output is lost, and the client gets
-/// an error.
+/// Copies output until the process exits. Sends the client an error if the connection closes early.
 async fn pump_output(
     mut from: OwnedReadHalf,
     output: &mpsc::Sender<Result<Frame>>,
@@ -296,7 +297,7 @@ async fn pump_output(
                 Frame { stream: StdStream::Stderr, bytes: payload.into() }
             }
             Ok(Some(_)) => continue,
-            // The process had ended before the monitor read the subscription, so there was no more output.
+            // The process exited before the monitor read the subscription, so no output was lost.
             Ok(None) if !heard && dir.join(gantry_runtime::monitor::EXIT_FILE).exists() => break,
             Ok(None) | Err(_) => {
                 let lives = UnixStream::connect(dir.join(ATTACH_SOCKET)).await.is_ok();
@@ -319,12 +320,10 @@ async fn pump_output(
     }
 }
 
-/// Messages for output that ends before its process.
-const TOO_SLOW: &str =
-    "this client did not read for a while, so that the container was held up, and goes on without it";
+const TOO_SLOW: &str = "the client was disconnected because it did not read and was blocking the container";
 const MONITOR_DIED: &str = "the container's monitor died";
 
-/// Copies input to its end. Returns true if the detach keys ended it.
+/// Copies input until EOF or the detach sequence. Returns true on detach.
 async fn pump_input(to: &mut OwnedWriteHalf, mut input: Input) -> bool {
     let mut buffer = vec![0; INPUT_BUFFER];
     loop {
@@ -344,16 +343,16 @@ async fn pump_input(to: &mut OwnedWriteHalf, mut input: Input) -> bool {
         }
     }
     if input.close {
-        // If the process has ended, it does not need this.
+        // Ignore errors: the process may already have exited.
         let _ = to.write_all(&frame::encode(FrameKind::CloseStdin, &[])).await;
     }
     false
 }
 
-/// Finds the detach sequence in input that may arrive in several pieces.
+/// Detects the detach sequence, even if it is split across reads.
 struct DetachKeys {
     keys: Vec<u8>,
-    /// Number of bytes of the sequence seen so far. They are held back.
+    /// Length of the sequence prefix matched so far. These bytes are not forwarded yet.
     matched: usize,
 }
 
@@ -362,7 +361,7 @@ impl DetachKeys {
         Self { keys, matched: 0 }
     }
 
-    /// The bytes to pass on, and whether the sequence is complete.
+    /// Returns the bytes to forward and whether the sequence is complete.
     fn scan(&mut self, bytes: &[u8]) -> (Vec<u8>, bool) {
         let mut out = Vec::with_capacity(bytes.len());
         for byte in bytes {
@@ -385,10 +384,10 @@ impl DetachKeys {
     }
 }
 
-/// ctrl-p ctrl-q.
+/// The key sequence `ctrl-p,ctrl-q`.
 pub(crate) const DEFAULT_DETACH_KEYS: [u8; 2] = [16, 17];
 
-/// Parses `ctrl-p,ctrl-q`, `a` or `ctrl-@`; `None` if it is not a key sequence.
+/// Parses a key sequence such as `ctrl-p,ctrl-q`, `a` or `ctrl-@`. Returns `None` if it is invalid.
 pub(crate) fn detach_keys(text: &str) -> Option<Vec<u8>> {
     text.split(',')
         .map(|key| match key.strip_prefix("ctrl-").map(str::as_bytes) {

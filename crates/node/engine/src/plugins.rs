@@ -1,13 +1,13 @@
-//! Managed plug-ins: packages from a registry, which the engine runs beside the containers.
+//! Managed plugins: packages from a registry that the engine runs alongside containers.
 //!
 //! ```text
-//! install, create ──► disabled ──(enable)──► enabled ──(its process ends)──► started again, after a growing pause
+//! install, create ──► disabled ──(enable)──► enabled ──(process exits)──► restarted with backoff
 //!      set, upgrade ◄──┘ │  ▲                   │
 //!                     (remove) └────(disable)───┘
 //! ```
 //!
-//! Each has a folder, `plugins/ID`, with its record, its package and its log. The record is replaced in one step and names the
-//! package, so a plug-in is either the old one or the new one. What no record names is removed when the engine opens.
+//! Each plugin's record, package and log are stored in `plugins/ID`. The record points to the package and is
+//! replaced atomically, so upgrades are all-or-nothing. Unreferenced files are removed when the engine opens.
 
 mod bundle;
 mod dir;
@@ -27,18 +27,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The managed plug-ins of one engine. Cloning is cheap.
+/// Handle for an engine's managed plugins. Cheap to clone.
 #[derive(Clone)]
 pub struct ManagedPlugins {
     context: Arc<Context>,
-    /// By name.
+    /// Installed plugins by name.
     all: Arc<Mutex<BTreeMap<String, Arc<Entry>>>>,
 }
 
 struct Entry {
     dir: PluginDirs,
     record: Mutex<Record>,
-    /// Held during each change.
+    /// Locked for the duration of each operation on the plugin.
     state: tokio::sync::Mutex<State>,
 }
 
@@ -48,14 +48,14 @@ enum State {
     Removed,
 }
 
-/// A plug-in from a registry, with what the user has granted it.
+/// A plugin to pull from a registry, with the privileges granted by the user.
 #[derive(Debug)]
 pub struct PluginSource {
-    /// Its name there.
+    /// Registry reference of the plugin.
     pub reference: Reference,
-    /// What the registry has.
+    /// The remote plugin, as resolved from the registry.
     pub offer: RemotePlugin,
-    /// What it may have of the host.
+    /// Host privileges granted by the user.
     pub granted: Vec<Privilege>,
 }
 
@@ -70,7 +70,7 @@ impl Entry {
         self.record.lock().clone()
     }
 
-    /// Changes the record, on the disk first.
+    /// Updates the record on disk, then in memory.
     async fn save(&self, change: impl FnOnce(&mut Record)) -> Result<Record> {
         let mut record = self.record();
         change(&mut record);
@@ -82,7 +82,7 @@ impl Entry {
 }
 
 impl ManagedPlugins {
-    /// Reads the records. Finds the processes of enabled plug-ins again, or starts them in the background.
+    /// Loads the plugin records. Reconnects to enabled plugins, or starts them in the background.
     pub(crate) async fn open(context: Arc<Context>) -> Result<Self> {
         let this = Self { context, all: Arc::default() };
         for (dir, record) in PluginDirs::all(&this.context)? {
@@ -95,7 +95,7 @@ impl ManagedPlugins {
             let state = match record.plugin.enabled {
                 true => State::Enabled(Supervisor::resume(&dir, &record).await),
                 false => {
-                    // An engine may have died while it enabled or disabled the plug-in.
+                    // The engine may have crashed while enabling or disabling the plugin.
                     process::clear(&dir).await;
                     this.context.config.plugins.announce(dir.managed(&record, None));
                     State::Disabled
@@ -108,17 +108,25 @@ impl ManagedPlugins {
         Ok(this)
     }
 
-    /// All of them, by name.
+    /// Returns all installed plugins, sorted by name.
     pub fn list(&self) -> Vec<Installed> {
         self.all.lock().values().map(|entry| entry.record().plugin).collect()
     }
 
-    /// One by its name, or by a unique prefix of its id.
+    /// Looks up a plugin by name or unique ID prefix.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no plugin matches or the prefix is ambiguous.
     pub fn get(&self, reference: &str) -> Result<Installed> {
         Ok(self.find(reference)?.record().plugin)
     }
 
-    /// Its package, for a push.
+    /// Returns a plugin's package so that it can be pushed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no plugin matches or the ID prefix is ambiguous.
     pub fn package(&self, reference: &str) -> Result<PluginPackage> {
         let entry = self.find(reference)?;
         Ok(entry.dir.package(&entry.record()))
@@ -138,12 +146,17 @@ impl ManagedPlugins {
         }
     }
 
-    /// Publishes an event about a plug-in.
+    /// Publishes a plugin event.
     pub fn event(&self, action: &str, name: &str) {
         self.context.publish(Event::local("plugin", action, name).with("name", name));
     }
 
-    /// Makes a plug-in of an archive with `config.json` and `rootfs/`.
+    /// Creates a plugin from an archive that contains `config.json` and `rootfs/`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name is in use or contains a digest, the archive or configuration is invalid, or the
+    /// plugin cannot be stored.
     pub async fn create(&self, name: &Reference, archive: impl std::io::Read + Send + 'static) -> Result<()> {
         let name = self.free(name)?;
         let draft = StagedPackage::new(&self.context)?;
@@ -151,7 +164,7 @@ impl ManagedPlugins {
             let complete = |given: &[u8], layer: gantry_model::digest::Digest| {
                 let rootfs = Layers { r#type: "layers".to_owned(), diff_ids: vec![layer.to_string()] };
                 let config = Config { rootfs: Some(rootfs), ..Config::parse(given).map_err(rejected)? };
-                let operation = "write the configuration of a plugin".to_owned();
+                let operation = "write the plugin configuration".to_owned();
                 serde_json::to_vec(&config).map_err(|source| Error::Document { operation, source })
             };
             let config = draft.package.create(archive, complete)?;
@@ -161,7 +174,12 @@ impl ManagedPlugins {
         self.add(name, String::new(), config, draft, "create").await
     }
 
-    /// Downloads a plug-in. It is disabled afterwards.
+    /// Downloads a plugin and installs it in the disabled state.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name is in use or contains a digest, the configuration is invalid, required privileges
+    /// were not granted, or the plugin cannot be downloaded or stored.
     pub async fn install(
         &self,
         name: &Reference,
@@ -185,13 +203,16 @@ impl ManagedPlugins {
         Ok((draft, config))
     }
 
-    /// The name as it is kept, unless it is taken.
+    /// Normalizes a plugin name and checks that it is available.
     fn free(&self, name: &Reference) -> Result<String> {
         if name.digest().is_some() {
-            return Err(parameter(format!("the name of a plugin can't have a digest: give {name} an alias")));
+            return Err(parameter(format!(
+                "a plugin name cannot contain a digest: specify an alias for {name}"
+            )));
         }
         let name = name.clone().with_default_tag().familiar();
-        // It would stand in for a plug-in of the folders whenever that is away.
+        // A managed plugin would take the place of a legacy plugin of the same name whenever that one is
+        // down.
         let short = name.strip_suffix(":latest").unwrap_or(&name);
         if self.context.config.plugins.known_as(short).is_some() { Err(taken(short)) } else { Ok(name) }
     }
@@ -223,7 +244,7 @@ impl ManagedPlugins {
         .await
     }
 
-    /// Runs a change to its end, even if its caller gives up.
+    /// Runs an operation in its own task so that the caller cannot cancel it.
     async fn change<F>(&self, reference: &str, change: impl FnOnce(Self, Arc<Entry>) -> F) -> Result<()>
     where
         F: Future<Output = Result<()>> + Send + 'static,
@@ -232,7 +253,12 @@ impl ManagedPlugins {
         task.await.map_err(|_| Error::Cancelled("changing a plugin"))?
     }
 
-    /// Replaces the package of a disabled plug-in. Its name, its id and the user's settings stay.
+    /// Replaces a disabled plugin's package, keeping its name, ID and user settings.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the plugin does not exist or is enabled, required privileges were not granted, or the new
+    /// package is invalid or cannot be downloaded or stored.
     pub async fn upgrade(
         &self,
         reference: &str,
@@ -261,7 +287,12 @@ impl ManagedPlugins {
         .await
     }
 
-    /// Changes settings of a disabled plug-in, all or none.
+    /// Atomically updates the settings of a disabled plugin.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the plugin does not exist or is enabled, an assignment is invalid, or the record cannot be
+    /// saved.
     pub async fn set(&self, reference: &str, assignments: Vec<String>) -> Result<()> {
         self.change(reference, |_, entry| async move {
             let _alone = disabled(&entry, "set").await?;
@@ -272,7 +303,13 @@ impl ManagedPlugins {
         .await
     }
 
-    /// Starts a plug-in, and waits so long until it listens. If it does not, it stays disabled.
+    /// Starts a plugin and waits up to `timeout` for it to listen on its socket. It stays disabled on
+    /// failure.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the plugin does not exist, is already enabled, exits or times out, or if the record cannot be
+    /// saved.
     pub async fn enable(&self, reference: &str, timeout: Duration) -> Result<()> {
         self.change(reference, |this, entry| async move {
             let mut state = disabled(&entry, "enable").await?;
@@ -292,7 +329,11 @@ impl ManagedPlugins {
         .await
     }
 
-    /// Stops a plug-in, whoever uses it.
+    /// Stops a plugin, even if it is in use.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the plugin does not exist or is already disabled, or if the record cannot be saved.
     pub async fn disable(&self, reference: &str) -> Result<()> {
         self.change(reference, |this, entry| async move {
             let mut state = entry.state.lock().await;
@@ -311,14 +352,19 @@ impl ManagedPlugins {
         let of_metrics =
             self.context.config.plugins.enabled(Kind::Metrics).into_iter().find(|it| it.name == name);
         if let Some(plugin) = of_metrics.map(|managed| Plugin::managed(managed, Duration::from_secs(2))) {
-            // Its process ends anyway.
+            // Best effort, since the process is about to be stopped.
             let _ = plugin.call::<EmptyResponse>("MetricsCollector.StopMetrics", &()).await;
         }
         supervisor.stop().await;
         self.event("disable", name);
     }
 
-    /// Removes a plug-in with all its files. With `force`, also one that is enabled.
+    /// Removes a plugin and all its files.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the plugin does not exist, if it is enabled and `force` is not set, or if its record cannot
+    /// be deleted.
     pub async fn remove(&self, reference: &str, force: bool) -> Result<()> {
         self.change(reference, |this, entry| async move {
             let mut state = if force { entry.state.lock().await } else { disabled(&entry, "remove").await? };
@@ -337,7 +383,7 @@ impl ManagedPlugins {
         .await
     }
 
-    /// Stops all processes, because the machine goes down. Enabled plug-ins start with the next engine.
+    /// Stops all plugins for host shutdown. Enabled plugins restart when the engine is next opened.
     pub async fn halt(&self) {
         let all: Vec<Arc<Entry>> = self.all.lock().values().cloned().collect();
         let halt = async |entry: Arc<Entry>| {
@@ -352,7 +398,7 @@ fn taken(name: &str) -> Error {
     Conflict::PluginExists(name.to_owned()).into()
 }
 
-/// The lock of a plug-in that is disabled.
+/// Locks a plugin's state. Fails unless the plugin is disabled.
 async fn disabled<'a>(
     entry: &'a Entry,
     operation: &'static str,

@@ -1,4 +1,4 @@
-//! Processes in running containers (exec), and all input and output: attached clients, and reading logs.
+//! Exec instances and container I/O: attaching and reading logs.
 
 mod attach;
 mod exec;
@@ -14,13 +14,13 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// The processes of one engine besides the containers' own. Cloning is cheap.
+/// Handle for exec, attach and log operations. Cheap to clone.
 #[derive(Clone)]
 pub struct Processes {
     context: Arc<Context>,
     index: Arc<ContainerIndex>,
     execs: Arc<Mutex<HashMap<ExecId, Arc<Exec>>>>,
-    /// They send logs to receivers.
+    /// Forwards logs to external destinations.
     pub(crate) forwarders: Forwarders,
 }
 

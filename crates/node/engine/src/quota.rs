@@ -1,4 +1,4 @@
-//! The limit of a volume, or of what a container writes above its image: a project quota of the file system.
+//! Size limits for volumes and writable layers, enforced with file system project quotas.
 
 use crate::error::{Result, io, parameter};
 use gantry_linux::{quota, userns};
@@ -7,25 +7,27 @@ use std::fs::File;
 use std::os::fd::AsFd;
 use std::path::Path;
 
-/// The first project. Administrators give small numbers to theirs.
+/// Starts high to avoid the small project IDs that administrators typically assign.
 const FIRST_PROJECT_ID: u32 = 1 << 24;
-/// The lowest project that may be free. The file system knows which are in use, so nothing has to be saved.
+/// Lowest project ID that may be free. Not persisted, since the file system tracks which IDs are in use.
 static NEXT_PROJECT_ID: Mutex<u32> = Mutex::new(FIRST_PROJECT_ID);
 
-/// Refuses a limit where the file system of a folder can't keep one. `setting` is the user's word for it.
+/// Checks that the file system of `dir` enforces project quotas. `setting` names the option in error
+/// messages.
 pub(crate) fn check(setting: &str, dir: &Path) -> Result<()> {
     if !userns::is_initial() {
-        return Err(parameter(format!("set {setting}: quotas need root, and this engine has none")));
+        return Err(parameter(format!("cannot set {setting}: quotas are not supported in rootless mode")));
     }
     if !quota::is_enforced(File::open(dir).map_err(io("open", dir))?.as_fd()) {
         return Err(parameter(format!(
-            "set {setting}: the file system of the data folder enforces no project quotas; it must be XFS or ext4, mounted with prjquota"
+            "cannot set {setting}: the data directory does not enforce project quotas; it must be on XFS \
+             or ext4, mounted with prjquota"
         )));
     }
     Ok(())
 }
 
-/// Gives new folders one limit. Their project is free again when they are deleted. Blocks.
+/// Applies one shared quota to newly created directories. Deleting them frees the project ID. Blocking.
 pub(crate) fn limit(setting: &str, first: &Path, more: &[&Path], bytes: u64) -> Result<()> {
     check(setting, first)?;
     let failed = || io("set the quota of", first);

@@ -1,4 +1,4 @@
-//! The requests to the engine: arguments of create, update, logs, attach, exec, wait, remove and commit.
+//! Request and result types for engine operations.
 
 use crate::view::{ContainerView, StateView};
 use bytes::Bytes;
@@ -11,67 +11,67 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use tokio::io::AsyncWrite;
 
-/// Filters of a list: the accepted values for each key, as in Docker's API.
+/// List filters as in the Docker API, mapping each key to its accepted values.
 pub type Filters = BTreeMap<String, Vec<String>>;
 
-/// A stream of results.
+/// A boxed stream whose items can fail with an engine error.
 pub type ResultStream<T> = Pin<Box<dyn futures_util::Stream<Item = crate::error::Result<T>> + Send>>;
 
-/// The request to create a container.
+/// A request to create a container.
 #[derive(Debug, Clone, Default)]
 pub struct CreateRequest {
-    /// Requested name; `None`: the engine picks one.
+    /// Container name. `None` generates one.
     pub name: Option<String>,
-    /// Its specification, not yet merged with the image's configuration.
+    /// Container spec, not yet merged with the image configuration.
     pub spec: Spec,
-    /// Settings for its networks, by name or id of the network. The network of the specification may be
-    /// missing here.
+    /// Endpoint settings by network name or ID. The spec's primary network may be omitted.
     pub networks: BTreeMap<String, EndpointSpec>,
-    /// The id of the image, if its name in the specification may lead to another one by now.
+    /// Pins the image by ID, in case the name in the spec now resolves to a different image.
     pub image_id: Option<String>,
-    /// Platform of the image, `os/arch[/variant]`; `None`: that of this host.
+    /// Image platform as `os/arch[/variant]`. `None` selects the host platform.
     pub platform: Option<String>,
-    /// Names its anonymous volumes, including the image's, so that its successor gets the same ones.
+    /// Stable names for anonymous volumes, including image-declared ones, so that a replacement container
+    /// reuses them.
     pub anonymous_volumes: Option<gantry_model::task_volume::AnonymousVolumes>,
-    /// Files that the container gets in memory (the cluster's secrets and configs).
+    /// Files to inject from a tmpfs, such as swarm secrets and configs.
     pub files: Vec<InjectedFile>,
 }
 
-/// A container of another engine.
+/// A request to import a container from another engine.
 #[derive(Debug, Clone)]
 pub struct ImportRequest {
-    /// Its id.
+    /// Container ID, which is preserved.
     pub id: ContainerId,
-    /// Its name.
+    /// Container name.
     pub name: String,
-    /// When it was created.
+    /// Original creation time.
     pub created: Timestamp,
-    /// The id of its image here.
+    /// ID of the container's image in the local store.
     pub image_id: ImageId,
-    /// Its specification, merged with the image's configuration.
+    /// Container spec, already merged with the image configuration.
     pub spec: Spec,
-    /// Settings for its networks, by name.
+    /// Endpoint settings by network name.
     pub networks: BTreeMap<String, EndpointSpec>,
-    /// Its last addresses, by the network's name. It gets them again if they are free.
+    /// Most recent addresses by network name. They are reused if available.
     pub addresses: BTreeMap<String, Vec<std::net::IpAddr>>,
-    /// The names of its volumes, by their place inside.
+    /// Volume names by mount destination.
     pub volumes: BTreeMap<String, String>,
-    /// How its last run ended. The status is "created" or "exited".
+    /// State after the last run. The status must be `created` or `exited`.
     pub state: StateView,
-    /// Its writable layer, a folder of overlayfs. It is copied.
+    /// The overlayfs upper directory to copy as the writable layer, if any.
     pub upper: Option<std::path::PathBuf>,
 }
 
-/// A file that a container gets in memory. It is never written to a layer or a log.
+/// A file mounted into a container from a tmpfs. It is never written to a layer or log.
 #[derive(Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct InjectedFile {
-    /// Absolute path inside the container. One that ends with `/.` is an empty folder.
+    /// Absolute path in the container. A path ending in `/.` creates an empty directory.
     pub path: String,
-    /// Content.
+    /// File contents.
     pub data: Vec<u8>,
-    /// User id of the owner.
+    /// Owner UID.
     pub uid: u32,
-    /// Group id of the owner.
+    /// Owner GID.
     pub gid: u32,
     /// Permission bits.
     pub mode: u32,
@@ -90,52 +90,52 @@ impl std::fmt::Debug for InjectedFile {
 /// The result of creating a container.
 #[derive(Debug, Clone)]
 pub struct CreateResult {
-    /// Its id.
+    /// ID of the new container.
     pub id: ContainerId,
-    /// Settings that were ignored or changed, for the user.
+    /// User-facing warnings about ignored or adjusted settings.
     pub warnings: Vec<String>,
 }
 
-/// The condition that a wait waits for.
+/// The container state to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum WaitCondition {
-    /// The container does not run. This may already be true.
+    /// The container is not running. Completes immediately if it is already stopped.
     #[default]
     NotRunning,
-    /// The next end of its process.
+    /// The container's next exit.
     NextExit,
     /// The container was removed.
     Removed,
 }
 
-/// How a run ended.
+/// A container's exit status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Exit {
     /// Exit code; 128 + n for signal n.
     pub code: i32,
-    /// Why it could not be started or removed.
+    /// Error message if the container could not be started or removed.
     pub error: Option<String>,
 }
 
-/// How to remove a container.
+/// Options for removing a container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RemoveOptions {
-    /// Whether to kill it if it runs.
+    /// Whether to kill the container if it is running.
     pub force: bool,
-    /// Whether to remove its anonymous volumes.
+    /// Whether to also remove the container's anonymous volumes.
     pub volumes: bool,
     /// Whether to remove only a legacy link.
     pub link: bool,
 }
 
-/// A change of a container's limits, restart policy and end. `None` leaves a value as it is.
+/// A request to update a container's resource limits, restart policy or stop timeout.
 #[derive(Debug, Clone, Default)]
 pub struct UpdateRequest {
-    /// Limits. Zero and `None` leave a field as it is.
+    /// New resource limits. Fields that are zero or `None` stay unchanged.
     pub resources: Resources,
-    /// Restart policy.
+    /// New restart policy, or `None` to keep the current one.
     pub restart: Option<RestartPolicy>,
-    /// How long it has to end when it is told to.
+    /// New grace period between the stop signal and SIGKILL, or `None` to keep the current one.
     pub stop_timeout: Option<StopTimeout>,
 }
 
@@ -149,7 +149,7 @@ pub enum StdStream {
 }
 
 impl StdStream {
-    /// Its number in Docker's multiplexed stream.
+    /// Returns the stream type byte of Docker's multiplexed stream format.
     pub fn number(self) -> u8 {
         match self {
             Self::Stdout => 1,
@@ -157,7 +157,7 @@ impl StdStream {
         }
     }
 
-    /// Its name in json-file logs.
+    /// Returns the stream name used in json-file logs.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Stdout => "stdout",
@@ -166,70 +166,70 @@ impl StdStream {
     }
 }
 
-/// Which part of a log to read.
+/// Options for reading a container's log.
 #[derive(Debug, Clone, Default)]
 pub struct LogOptions {
-    /// Standard output.
+    /// Whether to include standard output.
     pub stdout: bool,
-    /// Standard error.
+    /// Whether to include standard error.
     pub stderr: bool,
-    /// Start time.
+    /// Earliest timestamp to include.
     pub since: Option<Timestamp>,
-    /// End time.
+    /// Latest timestamp to include.
     pub until: Option<Timestamp>,
-    /// Read only this many of the last lines.
+    /// Number of lines to read from the end of the log. `None` reads all lines.
     pub tail: Option<usize>,
-    /// Whether to continue until the container ends.
+    /// Whether to keep streaming until the container exits.
     pub follow: bool,
 }
 
-/// One record of a log (a line, or a part of a long one).
+/// A log record: one line, or a fragment of a long line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLine {
-    /// The stream.
+    /// Stream that the line was written to.
     pub stream: StdStream,
-    /// When it was written.
+    /// Time at which the line was written.
     pub time: Timestamp,
-    /// The bytes, including a newline if the line is complete.
+    /// Message bytes, including the newline if the line is complete.
     pub bytes: Bytes,
 }
 
-/// Options of an attachment.
+/// Options for attaching to a container.
 #[derive(Debug, Clone, Default)]
 pub struct AttachOptions {
-    /// Whether the client sends input.
+    /// Whether to attach standard input.
     pub stdin: bool,
-    /// Whether it receives standard output.
+    /// Whether to attach standard output.
     pub stdout: bool,
-    /// Whether it receives standard error.
+    /// Whether to attach standard error.
     pub stderr: bool,
-    /// Whether to start with the existing log.
+    /// Whether to replay the existing log first.
     pub logs: bool,
-    /// Whether to continue with new output.
+    /// Whether to stream live output.
     pub stream: bool,
-    /// Keys that end the attachment; `None`: ctrl-p ctrl-q.
+    /// Detach key sequence. `None` uses `ctrl-p,ctrl-q`.
     pub detach_keys: Option<Vec<u8>>,
 }
 
-/// A piece of a process's output.
+/// A chunk of process output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
-    /// The stream. A terminal has only standard output.
+    /// Source stream. Always standard output for a TTY.
     pub stream: StdStream,
-    /// Bytes.
+    /// Raw output bytes.
     pub bytes: Bytes,
 }
 
 /// A connection to a process's stdio.
 ///
-/// Dropping `output` detaches. Shutting down `input` closes the process's stdin if its specification says so
-/// (`StdinOnce`, and always for exec).
+/// Dropping `output` detaches. Shutting down `input` closes stdin for execs and for containers with
+/// `StdinOnce`.
 pub struct Attachment {
-    /// Whether the process has a terminal. Then the output is one raw stream.
+    /// Whether the process has a TTY, in which case the output is a single raw stream.
     pub tty: bool,
-    /// Input for the process.
+    /// Writer for standard input, if attached.
     pub input: Option<Box<dyn AsyncWrite + Send + Unpin>>,
-    /// Output of the process. It ends with the process, or after the detach keys.
+    /// Process output. Ends when the process exits or the client detaches.
     pub output: ResultStream<Frame>,
 }
 
@@ -239,7 +239,7 @@ impl std::fmt::Debug for Attachment {
     }
 }
 
-/// The request to run a process in a running container.
+/// A request to run a process in a running container.
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 #[serde(default)]
 pub struct ExecSpec {
@@ -247,59 +247,59 @@ pub struct ExecSpec {
     pub cmd: Vec<String>,
     /// Environment variables (`KEY=value`), in addition to the container's.
     pub env: Vec<String>,
-    /// Working directory; empty: the container's.
+    /// Working directory. Defaults to the container's if empty.
     pub working_dir: String,
-    /// `user[:group]`; empty: the container's.
+    /// User as `user[:group]`. Defaults to the container's if empty.
     pub user: String,
-    /// Whether it gets all capabilities.
+    /// Whether to grant all capabilities.
     pub privileged: bool,
-    /// Whether it gets a terminal.
+    /// Whether to allocate a TTY.
     pub tty: bool,
-    /// Whether the client that starts it sends input.
+    /// Whether to attach standard input.
     pub attach_stdin: bool,
-    /// Whether that client receives standard output.
+    /// Whether to attach standard output.
     pub attach_stdout: bool,
-    /// Whether that client receives standard error.
+    /// Whether to attach standard error.
     pub attach_stderr: bool,
-    /// Keys that detach; empty: ctrl-p ctrl-q.
+    /// Detach key sequence. Defaults to `ctrl-p,ctrl-q` if empty.
     pub detach_keys: String,
-    /// Size of the terminal: rows and columns.
+    /// Initial TTY size as `(rows, columns)`.
     pub console_size: Option<(u16, u16)>,
 }
 
-/// The present data of an exec.
+/// A snapshot of an exec instance.
 #[derive(Debug, Clone)]
 pub struct ExecView {
-    /// Its id.
+    /// Exec ID.
     pub id: ExecId,
-    /// Id of the container.
+    /// ID of the container that the exec runs in.
     pub container: ContainerId,
-    /// The request.
+    /// The spec that the exec was created with.
     pub spec: ExecSpec,
-    /// Whether its process exists.
+    /// Whether the process is running.
     pub running: bool,
-    /// Exit code, after it has ended.
+    /// Exit code, or `None` until the process exits.
     pub exit_code: Option<i32>,
-    /// Process id on the host; 0 if it does not run.
+    /// Host PID, or 0 if the process is not running.
     pub pid: i32,
 }
 
 /// How to start an exec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExecStart {
-    /// Return as soon as it runs. Its output is discarded.
+    /// Return once the process is running, and discard its output.
     Detached,
-    /// Connect to its stdio according to its specification.
+    /// Attach to the streams selected in the spec.
     Attached {
-        /// Size of the terminal (rows and columns), which overrides the specification's.
+        /// TTY size as `(rows, columns)`. Overrides the size in the spec.
         console_size: Option<(u16, u16)>,
     },
 }
 
-/// The processes of a container.
+/// A container's process table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProcessList {
-    /// Titles of the columns.
+    /// Column headers.
     pub titles: Vec<String>,
     /// One row for each process.
     pub rows: Vec<Vec<String>>,
@@ -308,11 +308,11 @@ pub struct ProcessList {
 /// How a path differs from the image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeKind {
-    /// It was changed.
+    /// The path was modified.
     Modified = 0,
-    /// It is new.
+    /// The path was added.
     Added = 1,
-    /// It was deleted.
+    /// The path was deleted.
     Deleted = 2,
 }
 
@@ -325,23 +325,23 @@ pub struct Change {
     pub kind: ChangeKind,
 }
 
-/// The request to create an image from a container.
+/// A request to create an image from a container.
 #[derive(Debug, Clone, Default)]
 pub struct CommitRequest {
-    /// `name[:tag]`; `None`: the image gets no name.
+    /// Image name as `name[:tag]`. `None` leaves the image untagged.
     pub reference: Option<String>,
-    /// Message.
+    /// Commit message.
     pub comment: String,
-    /// Author.
+    /// Author recorded in the image.
     pub author: String,
     /// Whether to pause the container while it is copied.
     pub pause: bool,
     /// Dockerfile instructions (CMD, ENTRYPOINT, ENV, EXPOSE, LABEL, USER, VOLUME, WORKDIR, ONBUILD,
     /// STOPSIGNAL, HEALTHCHECK).
     pub changes: Vec<String>,
-    /// Labels that are set after the changes, which therefore can't override them.
+    /// Labels to apply after `changes`, so that those cannot override them.
     pub labels: BTreeMap<String, String>,
-    /// Settings for the image's containers, which override those of this container.
+    /// Image configuration that overrides the container's settings.
     pub program: Option<ProcessConfig>,
 }
 
@@ -363,7 +363,7 @@ pub struct PathStat {
 /// The result of a prune.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PruneResult {
-    /// Ids or names of the removed objects.
+    /// IDs or names of the removed objects.
     pub removed: Vec<String>,
     /// Freed space in bytes.
     pub space_reclaimed: u64,
@@ -372,20 +372,20 @@ pub struct PruneResult {
 /// The number of containers by state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// All containers.
+    /// Total number of containers.
     pub containers: usize,
-    /// Running ones, without paused ones.
+    /// Number of running or restarting containers.
     pub running: usize,
-    /// Paused ones.
+    /// Number of paused containers.
     pub paused: usize,
-    /// All others.
+    /// Number of containers in any other state.
     pub stopped: usize,
 }
 
 /// Size of a container's files in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Size {
-    /// Size of its writable layer.
+    /// Size of the writable layer.
     pub rw: i64,
     /// Size of all layers.
     pub root_fs: i64,
@@ -396,44 +396,44 @@ pub struct Size {
 pub struct DiskUsage {
     /// Containers with their sizes.
     pub containers: Vec<(ContainerView, Size)>,
-    /// Volumes with their size and their number of users.
+    /// Volumes with their size in bytes and reference count.
     pub volumes: Vec<(VolumeView, i64, usize)>,
 }
 
-/// A volume.
+/// A snapshot of a volume's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeView {
-    /// Name.
+    /// Volume name.
     pub name: String,
-    /// Driver: `local`, or the name of a plug-in.
+    /// Volume driver: `local` or a plugin name.
     pub driver: String,
-    /// Its folder on the host.
+    /// Path of the volume on the host.
     pub mountpoint: std::path::PathBuf,
-    /// When it was created.
+    /// Creation time.
     pub created: Timestamp,
-    /// Labels.
+    /// Volume labels.
     pub labels: BTreeMap<String, String>,
-    /// Options of the driver.
+    /// Driver-specific options.
     pub options: BTreeMap<String, String>,
-    /// Whether the engine created it for a container that named no volume.
+    /// Whether the volume was created without an explicit name.
     pub anonymous: bool,
-    /// When its last container let go of it, if it was created for a container.
+    /// When the last container released the volume. Only set for volumes created for a container.
     pub released: Option<Timestamp>,
-    /// Whether it is the same volume on all nodes.
+    /// Whether the volume has global scope, meaning that all nodes share it.
     pub is_global: bool,
-    /// What its plug-in says about it, if that was asked.
+    /// Status reported by the plugin. Empty unless the plugin was queried.
     pub status: BTreeMap<String, serde_json::Value>,
 }
 
-/// The request to create a volume.
+/// A request to create a volume.
 #[derive(Debug, Clone, Default)]
 pub struct VolumeRequest {
-    /// Name; `None`: 64 random hex digits.
+    /// Volume name. `None` generates 64 random hex digits.
     pub name: Option<String>,
-    /// Driver; empty: `local`.
+    /// Volume driver. Defaults to `local` if empty.
     pub driver: String,
-    /// Options of the driver: `type`, `o`, `device`.
+    /// Driver-specific options, such as `type`, `o` and `device`.
     pub options: BTreeMap<String, String>,
-    /// Labels.
+    /// Labels to set on the volume.
     pub labels: BTreeMap<String, String>,
 }

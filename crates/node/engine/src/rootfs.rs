@@ -1,6 +1,5 @@
-//! The engine's access to a container's files. If the container runs, it goes through its process, and
-//! otherwise through a private mount of its layers. Every path inside is resolved beneath a root that it
-//! cannot leave.
+//! Access to container files, through the process's root while the container is running and through a private
+//! overlay mount otherwise. Path resolution can never escape the root.
 
 use crate::container::Container;
 use crate::error::{Error, Result, io};
@@ -18,29 +17,29 @@ use std::io::Read;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-/// The longest passwd or group file that is read.
+/// Maximum bytes read from a passwd or group file.
 const MAX_USER_FILE_BYTES: u64 = 8 << 20;
 /// The file system type of overlayfs in statfs(2).
 const OVERLAYFS_MAGIC: rustix::fs::FsWord = 0x794c_7630;
 
-/// Whether the files will be changed.
+/// Access mode for a container's files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     Read,
     Write,
 }
 
-/// A path of the container: a root, and the path beneath it.
+/// A container path, split into an open root and a path beneath it.
 #[derive(Debug)]
 pub(crate) struct RootedPath {
     pub root: Root,
     pub path: PathBuf,
     pub writable: bool,
-    /// How the container sees the owners of the files there, if not as they are.
+    /// Mapping between host and container file ownership, or `None` if they are identical.
     pub shift: Option<IdMap>,
-    /// The mount namespace of the container's process, if the root is its own.
+    /// The container's mount namespace, if the root was opened through its process.
     namespace: Option<OwnedFd>,
-    /// Keeps a volume mounted. It is dropped after the root.
+    /// Guard that keeps a volume mounted. Must be dropped after `root`.
     _visit: Option<Box<dyn std::any::Any + Send + Sync>>,
 }
 
@@ -49,7 +48,7 @@ impl RootedPath {
         Self { root, path: path.into(), writable, shift: None, namespace: None, _visit: None }
     }
 
-    /// Whether it was found through the container's process, and so needs no mounts of its own.
+    /// Returns whether the path was opened through the container's process rather than a separate mount.
     pub fn is_of_process(&self) -> bool {
         self.namespace.is_some()
     }
@@ -64,13 +63,13 @@ pub(crate) fn mount_error(error: MountError) -> Error {
     }
 }
 
-/// Mounts the layers without attaching the mount anywhere. It disappears with the root.
+/// Creates a detached overlay mount of the layers, which is released when the returned root is dropped.
 pub(crate) fn mount(rootfs: &Rootfs, access: Access) -> Result<Root> {
     let mount = match access {
         Access::Write => {
             DetachedMount::overlay(&rootfs.lower, Some((&rootfs.upper, &rootfs.work)), false, false)
         }
-        // The upper layer is used as another read-only layer, so nothing is created in the work folder.
+        // Use the upper layer as another lower layer so that the workdir stays untouched.
         Access::Read => {
             let mut lower = vec![rootfs.upper.clone()];
             lower.extend(rootfs.lower.iter().cloned());
@@ -80,7 +79,7 @@ pub(crate) fn mount(rootfs: &Rootfs, access: Access) -> Result<Root> {
     root_of(&mount.map_err(mount_error)?)
 }
 
-/// A container's own files, without its volumes and other mounts.
+/// Opens a container's rootfs without volumes or other mounts.
 pub(crate) fn own_files(container: &Container) -> Result<Root> {
     match mount_in_use(container)? {
         Some(mount) => root_of(&mount),
@@ -91,8 +90,9 @@ pub(crate) fn own_files(container: &Container) -> Result<Root> {
     }
 }
 
-/// A copy of the overlay on which a container runs. What a second overlay shows is undefined while the container writes
-/// (Documentation/filesystems/overlayfs.rst). `None` also if the owners are shifted there, or if the container has changed its root.
+/// Clones a running container's overlay mount. The contents of a second overlay would be undefined while the
+/// container writes (Documentation/filesystems/overlayfs.rst). Returns `None` if the container is stopped,
+/// uses remapped IDs or has changed its root.
 fn mount_in_use(container: &Container) -> Result<Option<DetachedMount>> {
     let Some(RootedPath { namespace: Some(namespace), shift: None, .. }) = running_root(container)? else {
         return Ok(None);
@@ -113,29 +113,30 @@ pub(crate) fn root_of(mount: &DetachedMount) -> Result<Root> {
     Ok(Root::from_fd(fd, "/"))
 }
 
-/// The root of a running container as its own process sees it, including mounts. It stays whole if the process ends.
+/// Opens a running container's root, including its mounts. The result stays valid after the process exits.
 fn running_root(container: &Container) -> Result<Option<RootedPath>> {
     let Some(run) = container.run() else { return Ok(None) };
     let open = || -> std::io::Result<RootedPath> {
-        // A namespace without users loses its mounts. Paths would then lead to the folders beneath the mount points.
+        // Keep the mount namespace alive, or paths would resolve to the directories underneath its mounts
+        // after exit.
         let namespace = Some(namespace::of_process(run.pid, Namespaces::MOUNT)?);
         let root = Root::open(format!("/proc/{}/root", run.pid))?;
         Ok(RootedPath { shift: IdMap::of_process(run.pid)?, namespace, ..RootedPath::new(root, "/", false) })
     };
     let opened = open();
-    // The pid may belong to another process by now. If the container's process is still there, all this was its own.
+    // Guard against PID reuse: if the process is still alive, everything opened above belongs to it.
     if gantry_linux::process::signal(run.pidfd.as_fd(), 0).is_err() {
         return Ok(None);
     }
     match opened {
-        // It is just ending.
+        // The process is exiting.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         other => other.map(Some).map_err(io("open the root of", container.id.short())),
     }
 }
 
-/// Finds a path of the container. If it does not run, this also looks into its volumes and binds. `remap` has the
-/// ids that it would get.
+/// Resolves a container path, including paths in the volumes and bind mounts of a stopped container. `remap`
+/// is the ID mapping that the container would run with.
 pub(crate) fn resolve_path<V: Send + Sync + 'static>(
     container: &Container,
     path: &str,
@@ -154,7 +155,7 @@ pub(crate) fn resolve_path<V: Send + Sync + 'static>(
                 shift: remap.cloned(),
                 ..resolve_host_path(Path::new(path), rest, mount.rw)?
             }),
-            // Containers write a volume's content, so a link in it must not lead out of it.
+            // Volume contents are untrusted, so symlinks must not escape the volume.
             Source::Volume { name, subpath, .. } => {
                 let (root, visit) = volume(name)?;
                 let place = resolve_volume_path((name, root), subpath, rest, mount.rw)?;
@@ -170,7 +171,7 @@ pub(crate) fn resolve_path<V: Send + Sync + 'static>(
     Ok(RootedPath::new(mount(&rootfs, access)?, path, !read_only))
 }
 
-/// A path beneath the source of a mount, which may be a single file.
+/// Resolves a path beneath a bind source, which may be a single file.
 fn resolve_host_path(source: &Path, rest: PathBuf, writable: bool) -> Result<RootedPath> {
     if source.is_dir() {
         return Ok(RootedPath::new(Root::open(source)?, rest, writable));
@@ -180,7 +181,7 @@ fn resolve_host_path(source: &Path, rest: PathBuf, writable: bool) -> Result<Roo
     Ok(RootedPath::new(Root::open(parent)?, name, writable))
 }
 
-/// Opens the part of a volume or an image that a mount names. `base` says which, for errors.
+/// Opens the subpath of a volume or image mount. `base` names the source in error messages.
 pub(crate) fn open_subpath(root: &Root, subpath: &str, base: String) -> Result<OwnedFd> {
     root.open_beneath(subpath).map_err(|source| match source.kind() {
         std::io::ErrorKind::CrossesDevices => Error::SubpathEscapes { base, subpath: subpath.to_owned() },
@@ -188,7 +189,7 @@ pub(crate) fn open_subpath(root: &Root, subpath: &str, base: String) -> Result<O
     })
 }
 
-/// A path beneath a folder of a volume, which may be a single file.
+/// Resolves a path beneath a volume's subpath, which may be a single file.
 fn resolve_volume_path(
     (name, volume): (&str, Root),
     subpath: &str,
@@ -204,7 +205,7 @@ fn resolve_volume_path(
     })
 }
 
-/// Finds the mount that contains a path, by comparing the texts. Also returns the rest of the path.
+/// Finds the mount that lexically contains `path`, and returns it with the relative remainder.
 fn below_mount(
     container: &Container,
     path: &str,
@@ -221,8 +222,7 @@ fn below_mount(
     Some((mount, rest))
 }
 
-/// The identity of a process, according to the files in the container's layers. The container does not run
-/// yet.
+/// Resolves a user and groups from the layers of a container that has not started yet.
 pub(crate) fn identity(rootfs: &Rootfs, user: &str, groups: &[String]) -> Result<Identity> {
     let passwd = layered_text(rootfs, "etc/passwd")?;
     let group = layered_text(rootfs, "etc/group")?;
@@ -230,15 +230,15 @@ pub(crate) fn identity(rootfs: &Rootfs, user: &str, groups: &[String]) -> Result
         .map_err(|error| Error::Start(Failure::new(error.to_string(), 126)))
 }
 
-/// The identity of a process in a running container.
+/// Resolves a user and groups in a running container.
 pub(crate) fn identity_in(container: &Container, user: &str, groups: &[String]) -> Result<Identity> {
     let place = running_root(container)?.ok_or_else(|| Error::NotRunning(container.id.to_string()))?;
     user::resolve(&place.root, user, groups)
         .map_err(|error| Error::ExecStart(Failure::new(error.to_string(), 126)))
 }
 
-/// Reads a small text file from the layers; empty if there is none. Nothing is mounted for this, unless there
-/// are links. They may lead to another layer, like those of nix.
+/// Reads a small text file from the layers, treating a missing file as empty. Mounts the layers only to
+/// follow symlinks, which may point into another layer, as in Nix images.
 fn layered_text(rootfs: &Rootfs, path: &str) -> Result<String> {
     let layers = std::iter::once(&rootfs.upper).chain(&rootfs.lower);
     let layers = layers.map(|layer| Ok(Root::open(layer)?)).collect::<Result<Vec<Root>>>()?;
@@ -280,7 +280,7 @@ mod tests {
         assert_eq!(outcome.2.path, Path::new("file"));
     }
 
-    /// Needs root, because links between layers are followed in a mount of the layers.
+    /// Requires root, because following symlinks across layers needs an overlay mount.
     #[test]
     fn accounts_are_those_that_the_layers_show_together() {
         let dir = std::env::temp_dir().join(format!("gty-{}-accounts", std::process::id()));

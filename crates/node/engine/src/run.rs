@@ -1,5 +1,5 @@
-//! A process that runs under a monitor. It is recorded in the monitor's folder, so that a later engine can
-//! find it again. Also its exit status.
+//! Tracks a monitored process and its exit status. The PID is stored in the run directory for recovery after
+//! an engine restart.
 
 use crate::error::{Result, io};
 use crate::monitor;
@@ -14,62 +14,62 @@ use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 
-/// Name of the file with the process's pid and start time.
+/// File that stores the PID and process start time.
 const PID_FILE: &str = "pid";
 /// 128 + SIGKILL.
 const KILLED_EXIT_CODE: i32 = 137;
 
-/// A process that runs.
+/// Handle to a running container process.
 #[derive(Debug, Clone)]
 pub(crate) struct Run {
-    /// Process id on the host.
+    /// Host PID.
     pub pid: i32,
-    /// Identifies the process even if its pid is reused.
+    /// Identifies the process even if its PID is reused.
     pub pidfd: Arc<OwnedFd>,
-    /// The monitor's folder.
+    /// The monitor's run directory.
     pub dir: PathBuf,
-    /// Ends the health checks and other tasks of the run.
+    /// Canceled on exit to stop health checks and other per-run tasks.
     pub over: CancellationToken,
 }
 
-/// A started process, and the connection that reports its end.
+/// A started process and the monitor connection that reports its exit.
 pub(crate) struct LaunchedRun {
     pub run: Run,
     pub exit: UnixStream,
 }
 
 impl Run {
-    /// Sends a signal to its first process. It is not an error if the process is gone.
+    /// Signals the init process. Succeeds if it has already exited.
     pub fn signal(&self, signal: i32) -> std::io::Result<()> {
         match gantry_linux::process::signal(self.pidfd.as_fd(), signal) {
-            // ESRCH: the process has ended meanwhile.
+            // ESRCH: the process has already exited.
             Err(error) if error.raw_os_error() == Some(3) => Ok(()),
             other => other,
         }
     }
 
-    /// Whether its first process has ended. The record may not know this yet.
+    /// Returns whether the init process has exited, even if the exit is not recorded yet.
     pub fn has_ended(&self) -> bool {
         use rustix::event::{PollFd, PollFlags, Timespec, poll};
-        // A pidfd becomes readable when its process ends (pidfd_open(2)).
+        // A pidfd becomes readable when its process exits (see pidfd_open(2)).
         let mut fds = [PollFd::new(&*self.pidfd, PollFlags::IN)];
         poll(&mut fds, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })).is_ok_and(|ready| ready > 0)
     }
 
-    /// Whether it is the same process.
+    /// Returns whether both handles refer to the same run.
     pub fn is(&self, other: &Run) -> bool {
         Arc::ptr_eq(&self.pidfd, &other.pidfd)
     }
 }
 
-/// Records the running process in a monitor's folder.
+/// Writes the PID and process start time to the run directory.
 pub(crate) fn record_pid(dir: &Path, pid: i32) -> Result<()> {
     let start_time = gantry_linux::process::start_time(pid).unwrap_or(0);
     let note = dir.join(PID_FILE);
     std::fs::write(&note, format!("{pid} {start_time}")).map_err(io("write", &note))
 }
 
-/// Records the process that a monitor has created, and listens for its end.
+/// Records a process created by a monitor and subscribes to its exit status.
 pub(crate) async fn watch(dir: PathBuf, pid: i32) -> Result<LaunchedRun> {
     let pidfd = gantry_linux::process::pidfd(pid).map_err(io("open process of", &dir))?;
     record_pid(&dir, pid)?;
@@ -77,7 +77,7 @@ pub(crate) async fn watch(dir: PathBuf, pid: i32) -> Result<LaunchedRun> {
     Ok(LaunchedRun { run: Run { pid, pidfd: Arc::new(pidfd), dir, over: CancellationToken::new() }, exit })
 }
 
-/// Finds the process that is recorded in a monitor's folder, if the monitor answers.
+/// Reconnects to the process recorded in a run directory, if it and its monitor are still alive.
 pub(crate) async fn find(dir: &Path) -> Option<LaunchedRun> {
     let note = std::fs::read_to_string(dir.join(PID_FILE)).ok()?;
     let (pid, started) = note.trim().split_once(' ')?;
@@ -87,9 +87,9 @@ pub(crate) async fn find(dir: &Path) -> Option<LaunchedRun> {
     }
     let exit = monitor::connect(dir, Subscription::EXIT).await.ok()?;
     let pidfd = gantry_linux::process::pidfd(pid);
-    // The pidfd is already open. If the start time still matches, it refers to this process for good.
+    // Checking the start time after opening the pidfd rules out PID reuse.
     if pidfd.is_err() || gantry_linux::process::start_time(pid) != Some(started) {
-        // The process has just ended, and its monitor is writing the exit status.
+        // The process just exited. Wait for the monitor to write the exit status.
         let _ = tokio::time::timeout(Duration::from_secs(5), monitor::wait_exit(exit)).await;
         return None;
     }
@@ -98,18 +98,18 @@ pub(crate) async fn find(dir: &Path) -> Option<LaunchedRun> {
     Some(LaunchedRun { run, exit })
 }
 
-/// Reads the exit status in a monitor's folder; `None` if it is missing or unreadable.
+/// Reads the exit status from a run directory. Returns `None` if it is missing or unreadable.
 pub(crate) fn read_exit(dir: &Path) -> Option<ExitStatus> {
     match ExitStatus::read(dir) {
         Ok(status) => status,
         Err(error) => {
-            tracing::error!(error = crate::error::whole(&error), "read exit status");
+            tracing::error!(error = crate::error::whole(&error), "failed to read exit status");
             None
         }
     }
 }
 
-/// The exit status of a run whose end nobody saw.
+/// Synthesizes an exit status for a process whose exit was not observed.
 pub(crate) fn lost(reason: &str) -> ExitStatus {
     let now = Timestamp::now().to_string();
     ExitStatus {

@@ -1,7 +1,7 @@
-//! Sandboxes: network namespaces with their endpoints, ports and names.
+//! Sandboxes: network namespaces with their endpoints, ports and DNS names.
 //!
-//! Most live as long as one run of one container. A standalone sandbox ([`Sandboxes::create`]) can hold
-//! several containers, and outlives them and the engine.
+//! Most sandboxes last for a single run of one container. A standalone sandbox ([`Sandboxes::create`]) can
+//! hold several containers, outlives them and survives engine restarts.
 
 use crate::context::{Context, blocking};
 use crate::error::{Cause, Conflict, Error, Result};
@@ -16,10 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Provides attachments to networks that this node itself does not know: those of the cluster.
+/// Provides attachments to cluster networks, which are not defined locally.
 pub trait NetworkSource: Send + Sync + 'static {
-    /// Requests an attachment. `network` is the name or id of a network. `None` means that there is no such
-    /// network. After `Some`, the network is known to [`Networks`].
+    /// Attaches a container to a network given by name or ID, and registers the network with [`Networks`].
+    /// Returns `None` if the network does not exist.
     fn attach<'a>(
         &'a self,
         network: &'a str,
@@ -28,7 +28,7 @@ pub trait NetworkSource: Send + Sync + 'static {
         wanted: &'a EndpointSpec,
     ) -> BoxFuture<'a, std::result::Result<Option<ClusterAttachment>, Cause>>;
 
-    /// Changes the names of an attached container.
+    /// Updates the DNS names of an attached container.
     fn rename<'a>(
         &'a self,
         network_id: &'a NetworkId,
@@ -36,20 +36,20 @@ pub trait NetworkSource: Send + Sync + 'static {
         names: Vec<String>,
     ) -> BoxFuture<'a, std::result::Result<(), Cause>>;
 
-    /// Returns the attachment.
+    /// Releases a container's attachment.
     fn detach<'a>(&'a self, network_id: &'a NetworkId, container: &'a ContainerId) -> BoxFuture<'a, ()>;
 }
 
-/// An attachment to a network of the cluster.
+/// An attachment to a cluster network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterAttachment {
-    /// The network.
+    /// ID of the attached network.
     pub network_id: NetworkId,
-    /// The container's addresses there, one in each family of the network.
+    /// The container's addresses, one per address family of the network.
     pub addresses: Vec<IpAddr>,
 }
 
-/// The sandboxes of one engine. Cloning is cheap.
+/// Handle for managing an engine's network sandboxes. Cheap to clone.
 #[derive(Clone)]
 pub struct Sandboxes {
     inner: Arc<Inner>,
@@ -62,10 +62,9 @@ struct Inner {
     standalone: Mutex<BTreeMap<SandboxId, StandaloneSandbox>>,
 }
 
-/// A standalone sandbox.
 struct StandaloneSandbox {
     name: String,
-    /// Containers that run in it.
+    /// Containers running in the sandbox.
     users: BTreeSet<ContainerId>,
 }
 
@@ -75,7 +74,7 @@ impl std::fmt::Debug for Sandboxes {
     }
 }
 
-/// Converts an error of the network layer.
+/// Converts a network error to an engine error.
 pub(crate) fn error(error: NetworkError) -> Error {
     Error::Network(Box::new(error))
 }
@@ -94,11 +93,14 @@ impl Sandboxes {
         self.inner.standalone.lock()
     }
 
-    /// Creates a sandbox that containers join with
-    /// [`NetworkMode::Sandbox`](gantry_model::container::NetworkMode::Sandbox). It is durable when this
-    /// returns.
+    /// Creates and persists a standalone sandbox, which containers join with
+    /// [`NetworkMode::Sandbox`](gantry_model::container::NetworkMode::Sandbox).
+    ///
+    /// # Errors
+    ///
+    /// Fails if the ID is in use, the record cannot be saved, or network setup fails.
     pub async fn create(&self, mut spec: SandboxSpec) -> Result<Sandbox> {
-        // As in a container's own sandbox, ports below 1024 need no privilege.
+        // Allow unprivileged binding to ports below 1024, as in per-container sandboxes.
         spec.sysctls
             .entry("net.ipv4.ip_unprivileged_port_start".to_owned())
             .or_insert_with(|| "0".to_owned());
@@ -128,8 +130,11 @@ impl Sandboxes {
         made
     }
 
-    /// A standalone sandbox. It is also an error if the machine was restarted since its creation. Then it
-    /// must be created again.
+    /// Looks up a standalone sandbox.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the sandbox does not exist, or if it was lost in a reboot and must be recreated.
     pub fn get(&self, id: &SandboxId) -> Result<Sandbox> {
         if !self.standalone().contains_key(id) {
             return Err(Error::NoSuchSandbox(id.to_string()));
@@ -137,12 +142,17 @@ impl Sandboxes {
         self.find(id)
     }
 
-    /// Ids and names of the standalone sandboxes.
+    /// Returns the IDs and names of all standalone sandboxes.
     pub fn list(&self) -> Vec<(SandboxId, String)> {
         self.standalone().iter().map(|(id, sandbox)| (id.clone(), sandbox.name.clone())).collect()
     }
 
-    /// Removes a standalone sandbox in which no container runs.
+    /// Removes a standalone sandbox.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the sandbox does not exist or has running containers, or if its network or record cannot be
+    /// removed.
     pub async fn remove(&self, id: &SandboxId) -> Result<()> {
         let sandbox = {
             let mut standing = self.standalone();
@@ -165,7 +175,7 @@ impl Sandboxes {
         ended
     }
 
-    /// Registers a container that starts to run in a standalone sandbox.
+    /// Adds a starting container to a standalone sandbox.
     pub(crate) fn join(&self, id: &SandboxId, container: &ContainerId) -> Result<Sandbox> {
         let mut standing = self.standalone();
         let sandbox = standing.get_mut(id).ok_or_else(|| Error::NoSuchSandbox(id.to_string()))?;
@@ -174,7 +184,7 @@ impl Sandboxes {
         Ok(found)
     }
 
-    /// Unregisters a container whose run is over.
+    /// Removes an exited container from a standalone sandbox.
     pub(crate) fn leave(&self, id: &SandboxId, container: &ContainerId) {
         if let Some(sandbox) = self.standalone().get_mut(id) {
             sandbox.users.remove(container);
@@ -182,9 +192,9 @@ impl Sandboxes {
     }
 }
 
-/// Sandboxes of all kinds, and the cluster's networks.
+/// Operations common to all sandboxes, and access to cluster networks.
 impl Sandboxes {
-    /// Sets the source of attachments to networks of the cluster.
+    /// Sets the provider of cluster network attachments.
     pub fn set_source(&self, source: Arc<dyn NetworkSource>) {
         *self.inner.source.write() = Some(source);
     }
@@ -193,7 +203,7 @@ impl Sandboxes {
         self.inner.source.read().clone()
     }
 
-    /// Name and id of a network that this node itself knows.
+    /// Returns the name and ID of a local network.
     pub(crate) fn network(&self, reference: &str) -> Option<(String, NetworkId)> {
         self.inner.networks.inspect(reference).ok().map(|network| (network.spec.name, network.id))
     }
@@ -202,21 +212,21 @@ impl Sandboxes {
         &self.inner.networks
     }
 
-    /// One sandbox.
+    /// Looks up any sandbox by ID.
     pub(crate) fn find(&self, id: &SandboxId) -> Result<Sandbox> {
         self.inner.networks.sandbox(id).map_err(error)
     }
 
-    /// Creates a sandbox. If a former run left one, it is removed first.
+    /// Creates a sandbox, replacing any left over from a previous run.
     pub(crate) async fn begin(&self, spec: SandboxSpec) -> Result<Sandbox> {
-        self.change("making a sandbox", move |networks| {
+        self.change("creating a sandbox", move |networks| {
             networks.remove_sandbox(&spec.id)?;
             networks.create_sandbox(spec)
         })
         .await
     }
 
-    /// Gives a sandbox the names of the next container in it.
+    /// Hands a sandbox over to the next container, updating its names.
     pub(crate) async fn take_over(&self, spec: SandboxSpec) -> Result<Sandbox> {
         self.change("taking over a sandbox", move |networks| networks.take_over(spec)).await
     }
@@ -227,7 +237,7 @@ impl Sandboxes {
         self.change("removing a sandbox", move |networks| networks.remove_sandbox(&id)).await
     }
 
-    /// Connects it to another network. Returns the endpoint and the changed sandbox.
+    /// Connects a sandbox to a network. Returns the endpoint and the updated sandbox.
     pub(crate) async fn connect(&self, id: &SandboxId, place: Attachment) -> Result<(Endpoint, Sandbox)> {
         let id = id.clone();
         self.change("joining a network", move |networks| {
@@ -237,7 +247,7 @@ impl Sandboxes {
         .await
     }
 
-    /// Disconnects it from networks. Returns the changed sandbox.
+    /// Disconnects a sandbox from the given networks. Returns the updated sandbox.
     pub(crate) async fn disconnect(&self, id: &SandboxId, left: Vec<NetworkId>) -> Result<Sandbox> {
         let id = id.clone();
         self.change("leaving a network", move |networks| {
@@ -250,7 +260,7 @@ impl Sandboxes {
     /// Publishes a container's new name. Returns its sandbox, if it has one.
     pub(crate) async fn rename(&self, id: &SandboxId, name: &str) -> Result<Option<Sandbox>> {
         let (id, name) = (id.clone(), name.to_owned());
-        self.change("renaming in networks", move |networks| {
+        self.change("renaming a sandbox", move |networks| {
             networks.rename(&id, &name)?;
             Ok(networks.sandbox(&id).ok())
         })
@@ -260,7 +270,7 @@ impl Sandboxes {
     /// Removes the sandboxes of containers that no longer run.
     pub(crate) async fn retain(&self, alive: BTreeSet<SandboxId>) -> Result<()> {
         let standing: BTreeSet<SandboxId> = self.standalone().keys().cloned().collect();
-        self.change("looking through sandboxes", move |networks| {
+        self.change("removing stale sandboxes", move |networks| {
             networks.retain_sandboxes(|id| alive.contains(id) || standing.contains(id))
         })
         .await

@@ -1,4 +1,5 @@
-//! SELinux: the labels of containers and of their files. All have the same type, and two categories keep each from the others.
+//! SELinux labels for containers and their files. All containers share one type and are isolated by a unique
+//! pair of MCS categories.
 
 use crate::error::{Result, io, parameter};
 use gantry_linux::root::{Links, Root};
@@ -8,33 +9,33 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 const ATTRIBUTE: &str = "security.selinux";
-/// The categories of the usual policies.
+/// Number of MCS categories in the standard policies.
 const CATEGORIES: u32 = 1024;
-/// With another label on one of these, the host would not work any more.
+/// Paths that would break the host if relabeled.
 const PROTECTED_PATHS: &str = "/ /bin /boot /dev /etc /etc/passwd /etc/pki /etc/shadow /home /lib /lib64 /media /mnt /opt /proc /root \
                            /run /sbin /srv /sys /tmp /usr /usr/bin /usr/lib /usr/lib64 /usr/sbin /var /var/lib /var/log";
 
-/// Whether the kernel has SELinux with a policy.
+/// Returns whether SELinux is enabled and a policy is loaded.
 pub fn is_present() -> bool {
     let is_labelled = || std::fs::read("/proc/self/attr/current").is_ok_and(|label| label.contains(&b':'));
     Path::new("/sys/fs/selinux/enforce").exists() && is_labelled()
 }
 
-/// The value of `key = "value"` in one of SELinux's files.
+/// Extracts a `key = "value"` setting from an SELinux configuration file.
 fn value<'t>(text: &'t str, key: &str) -> Option<&'t str> {
     let mut pairs = text.lines().filter_map(|line| line.split_once('='));
     pairs.find(|(name, _)| name.trim() == key).map(|(_, value)| value.trim().trim_matches('"'))
 }
 
-/// What the host's policy says about containers (lxc_contexts(5)).
+/// Reads the host policy's container contexts (see lxc_contexts(5)).
 pub(crate) fn contexts() -> String {
     let config = std::fs::read_to_string("/etc/selinux/config").unwrap_or_default();
     let policy = value(&config, "SELINUXTYPE").unwrap_or("targeted");
     std::fs::read_to_string(format!("/etc/selinux/{policy}/contexts/lxc_contexts")).unwrap_or_default()
 }
 
-/// A level that none of these labels has. Callers at the same time get different ones. Other engines of the host draw theirs
-/// at random, so the first one is drawn, too.
+/// Allocates an MCS level that none of `labels` uses. Concurrent callers get distinct levels. The sequence
+/// starts at a random point, since other engines on the host also pick levels randomly.
 pub(crate) fn new_level(labels: &[String]) -> String {
     static SEED: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
     static COUNTER: AtomicU32 = AtomicU32::new(0);
@@ -49,7 +50,7 @@ pub(crate) fn new_level(labels: &[String]) -> String {
     }
 }
 
-/// The labels of a container's processes and of its files.
+/// Returns a container's process label and file label.
 pub(crate) fn labels(contexts: &str, asked: &LabelOptions, level: &str) -> (String, String) {
     let label = |key, usual, options: [&String; 3]| {
         let parts = value(contexts, key).unwrap_or(usual).split(':').zip(options);
@@ -62,23 +63,23 @@ pub(crate) fn labels(contexts: &str, asked: &LabelOptions, level: &str) -> (Stri
     )
 }
 
-/// The label without its categories, which every container may use.
+/// Strips the categories from a label so that all containers have access.
 pub(crate) fn shared(label: &str) -> String {
     label.split(':').take(4).collect::<Vec<_>>().join(":")
 }
 
-/// Gives a label to a file, or to a folder and all in it. Links in it are not followed. Blocks.
+/// Recursively relabels `path` without following symlinks beneath it. Blocking.
 pub(crate) fn relabel(path: &Path, label: &str) -> Result<()> {
     let real = path.canonicalize().map_err(io("relabel", path))?;
     if PROTECTED_PATHS.split_whitespace().any(|kept| real == Path::new(kept)) {
         return Err(parameter(format!(
-            "relabel {}: the host needs its label; leave out z and Z",
+            "cannot relabel {}: it is a protected system path; remove the z or Z option",
             path.display()
         )));
     }
     let mut now = [0; 256];
     match rustix::fs::getxattr(path, ATTRIBUTE, &mut now[..]) {
-        // The top comes last, so all below it is done.
+        // The root is labeled last, so a match means that the whole tree is done.
         Ok(length) if now[..length].split(|byte| *byte == 0).next() == Some(label.as_bytes()) => {
             return Ok(());
         }
@@ -88,7 +89,7 @@ pub(crate) fn relabel(path: &Path, label: &str) -> Result<()> {
         Ok(rustix::fs::setxattr(path, ATTRIBUTE, label.as_bytes(), rustix::fs::XattrFlags::empty())?)
     });
     match done {
-        // Such a file system has one label for all, which its mount decides.
+        // The file system has a single label, set at mount time.
         Err(error) if error.kind() == std::io::ErrorKind::Unsupported => Ok(()),
         other => other.map_err(io("relabel", path)),
     }
@@ -101,7 +102,7 @@ fn below(path: &Path, label: &str) -> std::io::Result<()> {
     let root = Root::open(path)?;
     for found in gantry_images::pack::walk(&root).map_err(std::io::Error::other)? {
         match root.set_xattr(&found.path, Links::Keep, OsStr::new(ATTRIBUTE), label.as_bytes()) {
-            // Another container has removed it.
+            // Another container removed the file concurrently.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             other => other?,
         }

@@ -1,4 +1,4 @@
-//! Signals in the forms of `docker kill --signal`.
+//! Parses signal names and numbers as accepted by `docker kill --signal`.
 
 use crate::error::{Result, parameter};
 
@@ -9,8 +9,8 @@ pub(crate) fn parse(text: &str) -> Result<i32> {
     gantry_linux::signal::parse(text).ok_or_else(|| parameter(format!("invalid signal: {text}")))
 }
 
-/// Parses a stop signal. As in Docker, numbers that are not signals of Linux are accepted. Stopping then
-/// kills at once.
+/// Parses a stop signal. As in Docker, any positive number is accepted. If Linux does not support it,
+/// stopping kills the container immediately.
 pub(crate) fn parse_stop(text: &str) -> Result<i32> {
     match text.parse::<i32>() {
         Ok(number) if number > 0 => Ok(number),

@@ -1,4 +1,4 @@
-//! Builds the OCI configuration of a container. This only decides, and changes nothing on the host.
+//! Builds a container's OCI runtime spec, without side effects on the host.
 
 pub(crate) mod default_security;
 pub(crate) mod limits;
@@ -18,22 +18,22 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Decisions about the container's environment that must be made before its configuration can be written.
+/// Host-dependent inputs that must be resolved before the OCI spec can be built.
 #[derive(Debug, Clone)]
 pub(crate) struct Environment {
-    /// The user of the process.
+    /// Resolved user and groups of the process.
     pub identity: Identity,
-    /// Path of the network namespace; `None`: the host's.
+    /// Path of the network namespace, or `None` for host networking.
     pub netns: Option<PathBuf>,
-    /// The ipc namespace.
+    /// IPC namespace to use.
     pub ipc: NamespaceMode,
-    /// The pid namespace.
+    /// PID namespace to use.
     pub pid: NamespaceMode,
-    /// The uts namespace.
+    /// UTS namespace to use.
     pub uts: NamespaceMode,
-    /// The host folder for /dev/shm; `None`: the container gets its own tmpfs.
+    /// Host directory to mount at /dev/shm, or `None` for a private tmpfs.
     pub shm: Option<PathBuf>,
-    /// Host name inside.
+    /// The container's hostname.
     pub hostname: String,
     /// Environment variables that describe linked containers.
     pub links: Vec<String>,
@@ -41,17 +41,17 @@ pub(crate) struct Environment {
     pub etc: Vec<(&'static str, PathBuf)>,
     /// Mounts with the host paths of their sources.
     pub mounts: Vec<(ContainerMount, PathBuf)>,
-    /// Descriptors that sources refer to. They must stay open until the mounts exist.
+    /// File descriptors that back mount source paths. Must stay open until the mounts exist.
     pub _held: Vec<Arc<OwnedFd>>,
-    /// Devices with their access rights (`rwm`).
+    /// Devices with their cgroup permissions (`rwm`).
     pub devices: Vec<(oci::Device, String)>,
-    /// The init executable on the host, and its arguments before the command.
+    /// Host path of the init executable and the arguments to insert before the command.
     pub init: Option<(PathBuf, Vec<String>)>,
-    /// Files in memory: path inside, path on the host.
+    /// Injected files as `(container path, host path)` pairs.
     pub files: Vec<(String, PathBuf)>,
     /// Whether the host has only the unified cgroup hierarchy.
     pub cgroup_v2: bool,
-    /// Path of its cgroup: `/gantry/ID`.
+    /// The container's cgroup path, such as `/gantry/ID`.
     pub cgroups_path: String,
     /// The engine's default ulimits.
     pub default_ulimits: Vec<Ulimit>,
@@ -61,24 +61,24 @@ pub(crate) struct Environment {
     pub default_shm_size: u64,
 }
 
-/// Which namespace the container uses.
+/// How a container obtains a namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum NamespaceMode {
-    /// Its own.
+    /// Create a private namespace.
     Own,
-    /// The host's.
+    /// Use the host's namespace.
     Host,
-    /// The one at this path.
+    /// Join the namespace at this path.
     Path(PathBuf),
 }
 
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// The longest name for sethostname(2) and setdomainname(2).
+/// Maximum name length for sethostname(2) and setdomainname(2), in bytes.
 const MAX_HOSTNAME_LEN: usize = 64;
-/// Path of the init inside the container.
+/// Path of the init executable in the container.
 const INIT: &str = "/sbin/docker-init";
 
-/// Builds the configuration.
+/// Builds the OCI spec for a container.
 pub(crate) fn build(record: &Record, around: &Environment) -> Result<oci::Spec> {
     let spec = &record.spec;
     let privileged = spec.security.privileged;
@@ -157,16 +157,16 @@ fn process(
     })
 }
 
-/// The primary group is also in the list of supplementary groups. Otherwise a program could give it up, and
-/// then access a file that is forbidden to that group (CVE-2022-36109).
+/// Converts an identity to an OCI user. The primary group is also added to the supplementary groups, so that
+/// a process cannot drop it to access files denied to that group (CVE-2022-36109).
 pub(crate) fn user(identity: &Identity) -> oci::User {
     let others = identity.groups.iter().copied().filter(|gid| *gid != identity.gid);
     let additional_gids = std::iter::once(identity.gid).chain(others).collect();
     oci::User { uid: identity.uid, gid: identity.gid, umask: None, additional_gids }
 }
 
-/// The variables of a process: the defaults of every container, then its own. A name without `=` removes a
-/// variable, because clients send it for a variable that is not set on their side.
+/// Builds a process environment from the defaults and `own`. A name without `=` unsets the variable, since
+/// clients send that form for variables that are not set locally.
 pub(crate) fn environment(own: &[String], tty: bool, hostname: &str, home: &str) -> Vec<String> {
     let key = |v: &str| v.split_once('=').map_or(v, |(k, _)| k).to_owned();
     let mut all = vec![DEFAULT_PATH.to_owned(), format!("HOSTNAME={hostname}")];
@@ -207,8 +207,8 @@ fn namespaces(spec: &Spec, around: &Environment) -> Vec<oci::Namespace> {
     list
 }
 
-/// The user's kernel parameters, and defaults for a container with its own network namespace that make
-/// privileges unnecessary: for ports below 1024, and for `ping` without CAP_NET_RAW.
+/// Returns the user's sysctls merged with the defaults. In a private network namespace, the defaults allow
+/// unprivileged binding to ports below 1024 and `ping` without `CAP_NET_RAW`.
 fn kernel_parameters(spec: &Spec, around: &Environment) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     let mut set = |name: &str, value: &str| drop(all.insert(name.to_owned(), value.to_owned()));
@@ -263,14 +263,14 @@ fn device_rule(text: &str) -> Result<oci::DeviceRule> {
     })
 }
 
-/// Which cgroup namespace a container uses. Docker's default is its own on cgroup v2, and the host's on v1.
+/// Returns the effective cgroup namespace mode. Docker defaults to private on cgroup v2 and host on v1.
 fn cgroup_namespace(spec: &Spec, cgroup_v2: bool) -> CgroupNamespace {
     let usual =
         if cgroup_v2 && !spec.security.privileged { CgroupNamespace::Private } else { CgroupNamespace::Host };
     spec.cgroup_namespace.unwrap_or(usual)
 }
 
-/// A specification in inspect's form: open settings are replaced by their actual values.
+/// Fills unset fields with their effective values, for inspect output.
 pub(crate) fn shown(mut spec: Spec, cgroup_v2: bool) -> Spec {
     spec.cgroup_namespace = Some(cgroup_namespace(&spec, cgroup_v2));
     if !spec.security.privileged {
@@ -283,7 +283,7 @@ pub(crate) fn shown(mut spec: Spec, cgroup_v2: bool) -> Spec {
     spec
 }
 
-/// Refuses specifications that contradict themselves, before anything is created.
+/// Rejects invalid or contradictory specs before any resources are created.
 pub(crate) fn check(spec: &Spec) -> Result<()> {
     security::check(&spec.security)?;
     limits::rlimits(&spec.resources.ulimits, &[])?;
@@ -299,7 +299,7 @@ pub(crate) fn check(spec: &Spec) -> Result<()> {
     for (name, value) in [("Hostname", &spec.hostname), ("Domainname", &spec.domainname)] {
         if value.len() > MAX_HOSTNAME_LEN {
             return Err(parameter(format!(
-                "invalid {name} {value:?}: the kernel takes {MAX_HOSTNAME_LEN} bytes"
+                "invalid {name} {value:?}: must be at most {MAX_HOSTNAME_LEN} bytes"
             )));
         }
     }
@@ -309,7 +309,7 @@ pub(crate) fn check(spec: &Spec) -> Result<()> {
     sysctls(spec)
 }
 
-/// Allows only kernel parameters that belong to one of the container's own namespaces.
+/// Allows only sysctls that belong to one of the container's own namespaces.
 fn sysctls(spec: &Spec) -> Result<()> {
     const IPC: [&str; 9] = [
         "kernel.msgmax",

@@ -1,19 +1,17 @@
-//! Turns: work that keeps processors busy is done a few pieces at a time. When hundreds of clients start a
-//! container at once, all of them are done sooner this way, because less of them stand in each other's way in the
-//! kernel.
+//! Limits concurrent container starts. When hundreds of containers start at once, this reduces kernel
+//! contention and they all finish sooner.
 
 use std::future::Future;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Work that takes longer than this waits for something else (a hook, a slow mount). It goes on, and the next piece
-/// begins.
+/// Time after which a start releases its permit and continues without it, since it is probably waiting for a
+/// hook or a slow mount.
 const MAX_HOLD_TIME: Duration = Duration::from_millis(500);
-/// Pieces of work for each processor.
 const PERMITS_PER_CPU: usize = 4;
 
-/// Gives turns.
+/// A semaphore whose permits are released after [`MAX_HOLD_TIME`] at the latest.
 #[derive(Debug)]
 pub(crate) struct StartLimiter(Semaphore);
 
@@ -25,7 +23,7 @@ impl Default for StartLimiter {
 }
 
 impl StartLimiter {
-    /// Does the work when it is its turn.
+    /// Runs `work` once a permit is available.
     pub async fn take<T>(&self, work: impl Future<Output = T>) -> T {
         let turn = self.0.acquire().await;
         let mut work = pin!(work);
@@ -56,7 +54,7 @@ mod tests {
         let hang = || turns.take(pending::<()>());
         let pieces = futures_util::future::join_all((0..20).map(|_| turns.take(piece())));
         tokio::select! {
-            // Those that hang come first, and take all turns.
+            // Poll the hanging futures first so that they take all permits.
             biased;
             _ = futures_util::future::join(hang(), hang()) => {}
             done = pieces => assert_eq!(done.len(), 20),

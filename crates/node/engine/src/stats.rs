@@ -3,65 +3,65 @@
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 
-/// A container's present resource usage.
+/// A sample of a container's resource usage.
 #[derive(Debug, Clone, Default)]
 pub struct Stats {
-    /// When it was read; the epoch if the container does not run.
+    /// Sample time, or the Unix epoch if the container is not running.
     pub read: Timestamp,
-    /// CPU.
+    /// CPU usage and throttling.
     pub cpu: CpuStats,
-    /// Memory.
+    /// Memory usage and limit.
     pub memory: MemoryStats,
     /// Number of processes.
     pub pids: u64,
-    /// Limit for processes; `None` if there is none.
+    /// Maximum number of processes, or `None` if unlimited.
     pub pids_limit: Option<u64>,
-    /// Block I/O.
+    /// Block I/O counters per device.
     pub blkio: Vec<BlkioEntry>,
     /// Network interfaces by name.
     pub networks: BTreeMap<String, InterfaceStats>,
 }
 
-/// CPU time, all in nanoseconds.
+/// CPU usage. All times are in nanoseconds.
 #[derive(Debug, Clone, Default)]
 pub struct CpuStats {
     /// Total CPU time of the container.
     pub total: u64,
-    /// The part of it in user mode.
+    /// CPU time spent in user mode.
     pub user: u64,
-    /// The part of it in the kernel.
+    /// CPU time spent in kernel mode.
     pub system: u64,
     /// CPU time of the whole host since boot.
     pub host: u64,
-    /// Number of CPUs of the host.
+    /// Number of online host CPUs.
     pub online: u32,
     /// CPU time for each CPU (cgroup v1 only).
     pub per_cpu: Vec<u64>,
     /// Number of enforcement periods.
     pub periods: u64,
-    /// Number of periods in which it was throttled.
+    /// Number of periods in which the container was throttled.
     pub throttled_periods: u64,
-    /// Total time for which it was throttled.
+    /// Total time spent throttled.
     pub throttled_time: u64,
 }
 
-/// Memory, in bytes.
+/// Memory usage in bytes.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryStats {
-    /// Present usage.
+    /// Current usage.
     pub usage: u64,
-    /// Highest usage (cgroup v1 only).
+    /// Peak usage (cgroup v1 only).
     pub max_usage: u64,
-    /// The limit, or the host's memory if there is none.
+    /// Memory limit, or total host memory if unlimited.
     pub limit: u64,
-    /// How often the limit was hit.
+    /// Number of times the limit was hit.
     pub failures: u64,
-    /// The kernel's own counters.
+    /// Raw memory counters from the cgroup.
     pub counters: BTreeMap<String, u64>,
 }
 
 impl MemoryStats {
-    /// What can't be given back at once, as `docker stats` counts it.
+    /// Returns the usage excluding inactive page cache, as shown by `docker stats`.
     pub fn in_use(&self) -> u64 {
         let counter = |name: &str| self.counters.get(name).copied();
         let idle = counter("total_inactive_file").or(counter("inactive_file")).unwrap_or_default();
@@ -80,9 +80,9 @@ pub struct BlkioEntry {
     pub read_bytes: u64,
     /// Bytes written.
     pub write_bytes: u64,
-    /// Reads.
+    /// Number of read operations.
     pub reads: u64,
-    /// Writes.
+    /// Number of write operations.
     pub writes: u64,
 }
 
@@ -103,11 +103,11 @@ pub struct InterfaceStats {
     pub tx_packets: u64,
     /// Send errors.
     pub tx_errors: u64,
-    /// Packets that were dropped instead of being sent.
+    /// Outgoing packets that were dropped.
     pub tx_dropped: u64,
 }
 
-/// Parses `/proc/PID/net/dev`: the counters of all interfaces except the loopback.
+/// Parses the interface counters in `/proc/PID/net/dev`, excluding loopback.
 pub(crate) fn interfaces(text: &str) -> BTreeMap<String, InterfaceStats> {
     let mut found = BTreeMap::new();
     for line in text.lines().skip(2) {
@@ -131,8 +131,8 @@ pub(crate) fn interfaces(text: &str) -> BTreeMap<String, InterfaceStats> {
     found
 }
 
-/// Parses `/proc/stat`: the host's CPU time since boot in nanoseconds, including idle time, as Docker counts
-/// it.
+/// Parses the host's total CPU time since boot from `/proc/stat`, in nanoseconds. Includes idle time, as in
+/// Docker.
 pub(crate) fn host_cpu(text: &str, ticks_per_second: u64) -> u64 {
     let line = text.lines().next().unwrap_or_default();
     let ticks: u64 = line.split_whitespace().skip(1).take(7).filter_map(|n| n.parse::<u64>().ok()).sum();

@@ -1,8 +1,7 @@
-//! Volumes: named folders that outlive containers.
+//! Volumes: named directories that outlive containers.
 //!
-//! A driver, which is chosen by its name, stores the content. This module contains everything that all
-//! drivers have in common: names, labels, records, and the users of a volume. A container uses its volumes
-//! from the start of its creation until its removal.
+//! Drivers store the data. This module handles the driver-independent parts: names, labels, records and
+//! reference tracking. A container references its volumes from the start of its creation until its removal.
 
 mod backup;
 mod copy;
@@ -49,7 +48,7 @@ pub(crate) const LOCAL: &str = "local";
 /// The containers that use each volume.
 type Users = BTreeMap<String, BTreeSet<ContainerId>>;
 
-/// The volumes of one engine. Cloning is cheap.
+/// Handle for managing an engine's volumes. Cheap to clone.
 #[derive(Clone)]
 pub struct Volumes {
     inner: Arc<Inner>,
@@ -61,12 +60,12 @@ struct Inner {
     known: Mutex<HashMap<String, VolumeRecord>>,
     /// Containers that refer to a volume, including those that are being created.
     users: Mutex<Users>,
-    /// The volumes that are mounted now, each with its user.
+    /// Active mounts as `(volume, user)` pairs.
     mounted: Mutex<BTreeSet<(String, String)>>,
-    /// The names that each plug-in has listed last.
+    /// Volume names from each plugin's most recent listing.
     listed: Mutex<BTreeMap<String, BTreeSet<String>>>,
     locks: Locks,
-    /// Whether the engine has found all its containers again.
+    /// Whether the engine has finished recovering its containers.
     is_open: AtomicBool,
 }
 
@@ -103,7 +102,7 @@ impl Volumes {
         self.inner.drivers.read().get(name).cloned()
     }
 
-    /// The driver of this name. Each name that the engine does not have is that of a plug-in, which may be absent.
+    /// Returns the named driver. Any name that is not built in refers to a plugin, which may not exist.
     fn driver(&self, name: &str) -> Arc<dyn VolumeDriver> {
         self.built_in(name).unwrap_or_else(|| Arc::new(self.plugin(name)))
     }
@@ -120,7 +119,7 @@ impl Volumes {
         self.inner.known.lock().insert(record.name.clone(), record);
     }
 
-    /// The path of a volume's content; empty if it belongs to a plug-in.
+    /// Returns the path of a volume's data, which is empty for plugin volumes.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         let driver = self.known(name).map_or_else(String::new, |record| record.driver);
         self.driver(&driver).path(name)
@@ -141,23 +140,27 @@ impl Volumes {
         }
     }
 
-    /// Creates a volume, or returns the existing one with that name. Refuses options that differ from those
-    /// of the existing one.
+    /// Creates a volume, or returns the existing one with the same name.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name, driver or options are invalid, an existing volume has a different driver, options
+    /// or owner, a move has reserved the name, or the volume cannot be stored.
     pub async fn create(&self, mut request: VolumeRequest) -> Result<VolumeView> {
         self.check(&mut request)?;
         let (this, name) = (self.clone(), named(&request)?);
         let anonymous = request.name.as_deref().is_none_or(str::is_empty);
-        run_to_completion("making a volume", async move {
+        run_to_completion("creating a volume", async move {
             let _alone = this.inner.locks.acquire(&name).await;
             Ok(this.view(this.ensure(name, request, anonymous, None).await?))
         })
         .await
     }
 
-    /// Also completes the name of a plug-in.
+    /// Validates a request and expands its plugin name to the full form.
     fn check(&self, request: &mut VolumeRequest) -> Result<()> {
         let Some(driver) = self.built_in(&request.driver) else {
-            // Names and options are the plug-in's matter.
+            // Plugins validate names and options themselves.
             let known = self.inner.context.config.plugins.known_as(&request.driver);
             request.driver = known.ok_or_else(|| Error::NoSuchVolumeDriver(request.driver.clone()))?;
             return Ok(());
@@ -168,7 +171,7 @@ impl Volumes {
         driver.check(&request.options)
     }
 
-    /// Returns the volume with this name, and creates it if there is none. The caller must hold its lock.
+    /// Returns the named volume, creating it if necessary. The caller must hold the volume's lock.
     async fn ensure(
         &self,
         name: String,
@@ -181,7 +184,7 @@ impl Volumes {
         if let Some(known) = self.known(&name) {
             check_owner(&known)?;
             check_agrees(&known, &request)?;
-            // A plug-in may have lost it, or another node has removed it.
+            // The plugin may have lost the volume, or another node may have removed it.
             self.provide(&known).await?;
             return Ok(known);
         }
@@ -215,7 +218,7 @@ impl Volumes {
         Ok(record)
     }
 
-    /// Creates a volume that its plug-in does not have.
+    /// Creates the volume in its plugin if it is missing there.
     async fn provide(&self, record: &VolumeRecord) -> Result<()> {
         match self.external(&record.driver) {
             Some(external) if external.get(&record.name).await?.is_none() => self.make(record).await,
@@ -225,7 +228,7 @@ impl Volumes {
 
     async fn make(&self, record: &VolumeRecord) -> Result<()> {
         let (driver, record) = (self.driver(&record.driver), record.clone());
-        blocking("making a volume", move || driver.create(&record.name, &record.options)).await
+        blocking("creating a volume", move || driver.create(&record.name, &record.options)).await
     }
 
     fn event(&self, action: &str, record: &VolumeRecord) {
@@ -233,7 +236,11 @@ impl Volumes {
         self.inner.context.publish(event);
     }
 
-    /// Volumes that match the filters (name, label, driver, dangling), sorted by name.
+    /// Lists the volumes that match `filters` (`name`, `label`, `driver`, `dangling`), sorted by name.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a filter is unknown or a name pattern is too large.
     pub fn list(&self, filters: &Filters) -> Result<Vec<VolumeView>> {
         filter::only(filters, &["name", "label", "label!", "driver", "dangling", "scope"])?;
         let names = filter::NameFilter::from_filters(filters)?;
@@ -248,27 +255,35 @@ impl Volumes {
         Ok(list)
     }
 
-    /// Whether a volume is only a folder of the engine.
+    /// Returns whether a volume is a plain local directory without mount options.
     pub(crate) fn is_plain(&self, name: &str) -> bool {
         self.get(name).is_ok_and(|volume| volume.driver == "local" && local::is_dir(&volume.options))
     }
 
-    /// A volume by name.
+    /// Looks up a volume by name without querying plugins.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NoSuchVolume`] if the engine has no record of the volume.
     pub fn get(&self, name: &str) -> Result<VolumeView> {
         Ok(self.view(self.record(name)?))
     }
 
-    /// Removes a volume that no container refers to. With `force`, it is not an error if it does not exist, and a
-    /// volume whose plug-in fails is forgotten.
+    /// Removes an unused volume. With `force`, a missing volume is ignored, and the record is deleted even if
+    /// the plugin fails.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the volume is in use or does not exist, or if its data or record cannot be deleted.
     pub async fn remove(&self, name: &str, force: bool) -> Result<()> {
         let (this, name) = (self.clone(), name.to_owned());
         run_to_completion("removing a volume", async move { this.remove_now(&name, force).await }).await
     }
 
-    /// Removes the anonymous volume of a container that is gone. If that fails, the next engine tries again.
+    /// Removes an anonymous volume of a removed container. Failures are retried on the next engine start.
     pub(crate) async fn remove_anonymous(&self, name: &str) -> Result<()> {
         let Some(record) = self.known(name) else { return Ok(()) };
-        // The engine does not wait for a plug-in while it opens. It removes such volumes afterwards.
+        // Do not block engine startup on a plugin. The volume is removed afterward.
         if self.external(&record.driver).is_some() && !self.inner.is_open.load(Ordering::Relaxed) {
             return Ok(());
         }
@@ -290,7 +305,7 @@ impl Volumes {
                 tracing::warn!(
                     volume = name,
                     error = crate::error::whole(&error),
-                    "a volume is only forgotten"
+                    "plugin failed to remove the volume; deleting only its record"
                 );
                 self.inner.context.records.remove(Table::Volumes, name).await?;
                 self.inner.known.lock().remove(name);
@@ -301,7 +316,7 @@ impl Volumes {
         }
     }
 
-    /// Whether a plug-in has refused a removal because it does not have the volume.
+    /// Returns whether the plugin rejected a removal because it does not have the volume.
     async fn is_lost(&self, record: &VolumeRecord, refusal: &gantry_plugin::Error) -> bool {
         let Some(external) = self.external(&record.driver).filter(|_| refusal.is_refusal()) else {
             return false;
@@ -313,8 +328,8 @@ impl Volumes {
     async fn drop_unused(&self, record: VolumeRecord) -> Result<()> {
         let (driver, name) = (self.driver(&record.driver), record.name.clone());
         let (first, aside) = (Arc::clone(&driver), name.clone());
-        // The files are set aside before the record is removed. If the process dies in between, the volume is
-        // either complete or gone. Its files never appear in the next volume with this name.
+        // Move the files aside before deleting the record. After a crash the volume is then either intact or
+        // gone, and its files never leak into a new volume of the same name.
         blocking("removing a volume", move || first.set_aside(&aside)).await?;
         if let Err(error) = self.inner.context.records.remove(Table::Volumes, &name).await {
             if let Err(error) = driver.put_back(&name) {
@@ -322,7 +337,7 @@ impl Volumes {
                 tracing::error!(
                     volume = name,
                     error,
-                    "a volume that could not be removed comes back with the next start"
+                    "failed to roll back volume removal; the volume will be restored on the next start"
                 );
             }
             return Err(error);
@@ -333,13 +348,21 @@ impl Volumes {
         Ok(())
     }
 
-    /// Removes unused volumes: anonymous ones and, with the filter `all=true`, named ones too. Those of plug-ins stay:
-    /// other nodes may use them.
+    /// Removes unused anonymous volumes, and named ones too with the filter `all=true`. Plugin volumes are
+    /// kept because other nodes may use them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a filter is unknown or a volume's data or record cannot be deleted.
     pub async fn prune(&self, filters: &Filters) -> Result<PruneResult> {
         self.prune_among(filters, |_, _| true).await
     }
 
     /// Returns the volumes that [`Self::prune`] would remove.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a filter other than `label`, `label!` or `all` is given.
     pub fn prunable(&self, filters: &Filters) -> Result<Vec<VolumeView>> {
         filter::only(filters, &["label", "label!", "all"])?;
         let all = filters.get("all").is_some_and(|v| v.iter().any(|v| v == "1" || v == "true"));
@@ -353,7 +376,11 @@ impl Volumes {
         Ok(volumes)
     }
 
-    /// Fails with the ids of the containers that refer to a volume, if there are any.
+    /// Checks that no container references a volume.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::VolumeInUse`] with the IDs of the referencing containers.
     pub fn check_unused(&self, name: &str) -> Result<()> {
         let Some(users) = self.users().remove(name) else { return Ok(()) };
         Err(Error::VolumeInUse {
@@ -362,7 +389,11 @@ impl Volumes {
         })
     }
 
-    /// Like [`Self::prune`], among the volumes whose name and labels are accepted.
+    /// Prunes only the volumes whose name and labels satisfy `accepts`. See [`Self::prune`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if a filter is unknown or a volume's data or record cannot be deleted.
     pub async fn prune_among(
         &self,
         filters: &Filters,
@@ -373,7 +404,7 @@ impl Volumes {
             let size = volume_size(&volume).await?;
             match self.remove(&volume.name, false).await {
                 Ok(()) => {}
-                // Someone has started to use it meanwhile, or has removed it.
+                // The volume was referenced or removed concurrently.
                 Err(Error::VolumeInUse { .. } | Error::NoSuchVolume(_)) => continue,
                 Err(error) => return Err(error),
             }
@@ -385,13 +416,18 @@ impl Volumes {
         Ok(pruned)
     }
 
-    /// The size of a volume that is only a folder of the engine. A look into others may wait for a server.
+    /// Returns the size of a plain local volume in bytes. Returns `None` for other volumes, where measuring
+    /// could block on a remote server.
     pub async fn plain_size(&self, name: &str) -> Option<u64> {
         let volume = self.get(name).ok().filter(|_| self.is_plain(name))?;
         volume_size(&volume).await.ok()
     }
 
-    /// The volumes on this node, with their size and the number of containers that use them.
+    /// Returns the local volumes with their size in bytes and reference count.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Cancelled`] if the task that measures a volume is canceled.
     pub async fn sizes(&self) -> Result<Vec<(VolumeView, u64, usize)>> {
         let users = self.users();
         let mut all = Vec::new();
@@ -405,15 +441,15 @@ impl Volumes {
     }
 }
 
-/// Steps for opening the engine.
+/// Recovery on engine startup.
 impl Volumes {
-    /// Makes records and drivers match, before any container needs a volume. Unreadable records and their
-    /// volumes are not touched.
+    /// Reconciles the records with the volumes on disk. Must run before containers are recovered. Volumes
+    /// with unreadable records are left alone.
     pub(crate) async fn find(&self, unreadable: &BTreeSet<String>) -> Result<()> {
         let driver = self.driver(LOCAL);
         let is_known = |name: &str| self.known(name).is_some() || unreadable.contains(name);
         for DiscoveredVolume { name, created } in driver.found(&is_known)? {
-            tracing::warn!(volume = name, "a folder without a record is taken for a volume");
+            tracing::warn!(volume = name, "adopting a volume directory that has no record");
             // The engine gives names of this form to anonymous volumes.
             let anonymous = ContainerId::parse(&name).is_ok();
             let record = VolumeRecord { anonymous, ..VolumeRecord::bare(name, LOCAL.to_owned(), created) };
@@ -423,8 +459,8 @@ impl Volumes {
         Ok(())
     }
 
-    /// Releases volumes that only removed containers used. All containers must already be known. An anonymous
-    /// volume without its container was about to be removed too, or belonged to a creation that failed.
+    /// Releases stale mounts and removes anonymous volumes orphaned by an interrupted container removal or
+    /// creation. All containers must already be loaded.
     pub(crate) async fn release_orphans(
         &self,
         is_container: impl Fn(&ContainerId) -> bool,
@@ -441,7 +477,7 @@ impl Volumes {
         let users = self.users();
         let known = self.inner.known.lock().clone();
         for (name, record) in known {
-            // A previous engine may have left it mounted without a user.
+            // The volume may have been left mounted before the restart.
             self.unmount_one(&name, "");
             if record.owner.is_none_or(|owner| is_container(&owner)) || users.contains_key(&name) {
                 continue;
@@ -450,16 +486,16 @@ impl Volumes {
             let removal = async move {
                 if let Err(error) = this.remove(&name, false).await {
                     let error = error.full_message();
-                    tracing::warn!(volume = name, error, "remove the volume of a container that is gone");
+                    tracing::warn!(volume = name, error, "failed to remove orphaned anonymous volume");
                 }
             };
-            // The engine does not wait for a plug-in while it opens.
+            // Do not block engine startup on a plugin.
             if is_external { drop(gantry_task::spawn(removal)) } else { removal.await }
         }
     }
 }
 
-/// Work goes on if its caller gives up. Otherwise it would lose its lock while a driver is still at it.
+/// Runs `work` in its own task. Otherwise cancellation could release the volume lock during a driver call.
 async fn run_to_completion<T: Send + 'static>(
     operation: &'static str,
     work: impl Future<Output = Result<T>> + Send + 'static,
@@ -472,7 +508,7 @@ async fn volume_size(volume: &VolumeView) -> Result<u64> {
     blocking("volume size", move || Ok(tree_size(&path))).await
 }
 
-/// Refuses a request for a volume that exists with another driver or other options.
+/// Rejects a request whose driver or options differ from those of the existing volume.
 fn check_agrees(known: &VolumeRecord, request: &VolumeRequest) -> Result<()> {
     if !request.driver.is_empty() && request.driver != known.driver {
         return Err(Conflict::VolumeDriver { name: known.name.clone(), driver: known.driver.clone() }.into());
@@ -483,7 +519,7 @@ fn check_agrees(known: &VolumeRecord, request: &VolumeRequest) -> Result<()> {
     Ok(())
 }
 
-/// The requested name, or a random one.
+/// Returns the requested name or generates a random one.
 fn named(request: &VolumeRequest) -> Result<String> {
     match request.name.as_deref() {
         None | Some("") => random_id(),

@@ -1,4 +1,4 @@
-//! What a container needs for a device.
+//! CDI container edits: the changes to the OCI spec that a device requires.
 
 use crate::devices;
 use gantry_runtime::oci;
@@ -6,16 +6,16 @@ use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Why the edits of a device can't be applied.
+/// An error from applying a device's container edits.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum EditError {
-    #[error("{0} is no device node")]
+    #[error("{0} is not a device node")]
     NotADevice(String),
-    #[error("there is no hook {0:?}")]
+    #[error("unknown hook {0:?}")]
     UnknownHook(String),
 }
 
-/// The changes to a container's configuration.
+/// A set of changes to a container's OCI spec.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Edits {
@@ -28,7 +28,7 @@ pub(super) struct Edits {
     intel_rdt: Option<oci::IntelRdt>,
 }
 
-/// A device node. What is not given is that of the node on the host.
+/// A device node. Omitted fields default to the values of the host's device node.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 struct Node {
@@ -70,19 +70,20 @@ struct Hook {
 }
 
 impl Edits {
-    /// The paths of its nodes on the host. Links are followed, because two files may reach one node in different ways.
+    /// Returns the host paths of the device nodes. Resolves symlinks, since two spec files may refer to the
+    /// same node by different paths.
     pub fn nodes(&self) -> BTreeSet<String> {
         let real =
             |node: &Node| std::fs::canonicalize(node.source()).unwrap_or_else(|_| node.source().into());
         self.device_nodes.iter().map(|node| real(node).to_string_lossy().into_owned()).collect()
     }
 
-    /// A node that the host does not have.
+    /// Returns the first device node that is missing on the host.
     pub fn missing(&self) -> Option<&str> {
         self.device_nodes.iter().find(|node| !node.is_there()).map(Node::source)
     }
 
-    /// Changes the configuration, or says what is wrong with the description.
+    /// Applies the edits to `spec`. Fails on an invalid device node or hook.
     pub fn apply(&self, spec: &mut oci::Spec) -> Result<(), EditError> {
         let process = spec.process.get_or_insert_default();
         for variable in &self.env {
@@ -120,7 +121,7 @@ impl Edits {
             });
         }
         if !self.mounts.is_empty() {
-            // A folder must not hide what was mounted in it.
+            // Mount parents first so that they do not shadow nested mounts.
             spec.mounts.sort_by_key(|mount| Path::new(&mount.destination).components().count());
         }
         for hook in &self.hooks {
@@ -135,7 +136,8 @@ impl Node {
         if self.host_path.is_empty() { &self.path } else { &self.host_path }
     }
 
-    /// With its numbers it needs no node on the host, only a device that the kernel knows.
+    /// Returns whether the device exists. Given major and minor numbers, it only has to be known to the
+    /// kernel and needs no node on the host.
     fn is_there(&self) -> bool {
         let class = if self.r#type == "b" { "block" } else { "char" };
         let is_known = || Path::new(&format!("/sys/dev/{class}/{}:{}", self.major, self.minor)).exists();
@@ -152,7 +154,7 @@ impl Node {
         Some(oci::DeviceRule { allow: true, kind, major: device.major, minor: device.minor, access })
     }
 
-    /// The node for a container whose process has this user.
+    /// Builds the OCI device for a container that runs as `user`.
     fn device(&self, user: &oci::User) -> Result<oci::Device, EditError> {
         let source = self.source();
         let mut device = if self.r#type.is_empty() || self.major == 0 {

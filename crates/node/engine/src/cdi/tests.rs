@@ -1,8 +1,8 @@
-//! Files in the forms that vendors write, with devices that every machine has.
+//! Tests with vendor-style spec files that refer to devices available on any machine.
 
 use super::*;
 
-/// What `nvidia-ctk cdi generate` writes, made shorter, with devices that every machine has.
+/// Abridged output of `nvidia-ctk cdi generate`, using devices available on any machine.
 const GPU: &str = r#"
 cdiVersion: 0.5.0
 kind: nvidia.com/gpu
@@ -56,10 +56,10 @@ fn later_directories_go_first_and_broken_files_are_named() {
     assert_eq!(spec.process.unwrap().env, ["FROM=run"]);
     let reason = devices.choose(&[DeviceRequest::named("a.org/x=1")], &[]).unwrap_err().to_string();
     assert!(
-        reason.contains("no file describes the device a.org/x=1") && reason.contains("run/c.yaml"),
+        reason.contains("no CDI spec defines the device a.org/x=1") && reason.contains("run/c.yaml"),
         "{reason}"
     );
-    assert!(Devices::read(&directories[..1]).names().is_empty(), "two files of a folder describe it");
+    assert!(Devices::read(&directories[..1]).names().is_empty(), "two files in one directory define it");
 }
 
 #[test]
@@ -130,7 +130,7 @@ devices:
 kind: nvidia.com/gpu
 "#;
 
-/// The layout of amd-ctk: JSON, nodes with their numbers, and one node that every GPU has.
+/// The amd-ctk layout: JSON, explicit major and minor numbers, and one node shared by all GPUs.
 const AMD: &str = r#"{"cdiVersion": "0.6.0", "kind": "amd.com/gpu", "devices": [
   {"name": "0", "containerEdits": {"deviceNodes": [
     {"path": "/dev/zero", "type": "c", "major": 1, "minor": 5, "fileMode": 432, "permissions": "rw", "uid": 0, "gid": 44},
@@ -156,11 +156,11 @@ fn a_device_counts_once_whatever_its_names() {
     ];
     assert_eq!(seen, expected.map(|(names, is_free)| (names.to_owned(), is_free)));
     let reason = devices.choose(&[DeviceRequest::named("nvidia.com/gpu=2:0")], &[]).unwrap_err().to_string();
-    assert!(reason.ends_with("but /dev/nvidia-gone is gone"), "{reason}");
+    assert!(reason.ends_with("but /dev/nvidia-gone does not exist"), "{reason}");
     let mut spec = oci::Spec::default();
     give(&devices, &[gpus(1)], &mut spec);
     assert_eq!(spec.process.unwrap().user.additional_gids, [44]);
-    assert_eq!(spec.mounts[0].destination, "/lib/firmware", "a folder comes before what is in it");
+    assert_eq!(spec.mounts[0].destination, "/lib/firmware", "parents are mounted first");
 }
 
 #[test]

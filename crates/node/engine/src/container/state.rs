@@ -19,30 +19,30 @@
 
 use gantry_model::container::ContainerStatus as Status;
 
-/// What happens to a container.
+/// An event that triggers a state transition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Its process was started.
+    /// The process started.
     Started,
-    /// Its process could not be started.
+    /// The process failed to start.
     StartFailed,
-    /// Its process ended for good.
+    /// The process exited and will not be restarted.
     Exited,
-    /// Its process ended, and will be started again.
+    /// The process exited and will be restarted.
     ExitedToRestart,
-    /// A pending restart was cancelled.
+    /// A pending restart was canceled.
     GaveUp,
-    /// It was frozen.
+    /// The container was paused.
     Paused,
-    /// It was thawed.
+    /// The container was unpaused.
     Unpaused,
-    /// Its removal begins.
+    /// Removal started.
     Remove,
-    /// Its removal failed half way.
+    /// Removal failed partway through.
     RemoveFailed,
 }
 
-/// The state after a step; `None` if the step is refused in this state.
+/// Returns the state after `step`, or `None` if the transition is not allowed.
 pub(crate) fn next(status: Status, step: Step) -> Option<Status> {
     Some(match (status, step) {
         (Status::Created | Status::Exited | Status::Restarting, Step::Started) => Status::Running,
@@ -51,7 +51,7 @@ pub(crate) fn next(status: Status, step: Step) -> Option<Status> {
         (Status::Exited | Status::Restarting, Step::StartFailed) => Status::Exited,
         (Status::Running | Status::Paused, Step::Exited) => Status::Exited,
         (Status::Running | Status::Paused, Step::ExitedToRestart) => Status::Restarting,
-        // If a restart fails, there will be another attempt.
+        // A failed restart is retried.
         (Status::Restarting, Step::ExitedToRestart) => Status::Restarting,
         (Status::Restarting, Step::GaveUp | Step::Exited) => Status::Exited,
         (Status::Running, Step::Paused) => Status::Paused,

@@ -1,8 +1,8 @@
-//! Which addresses are reserved for containers: configured ones, and the last ones that a container had.
+//! IP address reservations: each container's static and most recently used addresses.
 //!
-//! Some clients look up a container's address only once. With the reservation they still find it after a
-//! restart, or after it was replaced by a container with the same name. The reservations are read from the
-//! records at each start, so they always match them.
+//! Some clients resolve a container's address only once. Reservations keep that address valid when the
+//! container is restarted or replaced by one with the same name. They are derived from the records on every
+//! start, so they cannot become stale.
 
 use super::Containers;
 use crate::container::Container;
@@ -12,15 +12,15 @@ use gantry_network::Attachment;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
-/// How many former names are remembered. A container is usually replaced within moments.
+/// Maximum number of former names to track. Containers are usually replaced almost immediately.
 const MAX_FORMER_NAMES: usize = 200;
 
-/// The addresses of containers that were removed or renamed, by their former names, the newest last.
+/// Addresses of removed or renamed containers by former name, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct FormerAddresses(VecDeque<(String, BTreeMap<NetworkId, Vec<IpAddr>>)>);
 
 impl FormerAddresses {
-    /// Remembers the addresses of a container under this name.
+    /// Records a container's addresses under `name`.
     pub fn remember(&mut self, name: &str, addresses: &BTreeMap<NetworkId, Vec<IpAddr>>) {
         if addresses.is_empty() {
             return;
@@ -39,10 +39,10 @@ impl FormerAddresses {
 }
 
 impl Containers {
-    /// For each network without a fixed address, tells the network layer which addresses the container had
-    /// last, and which ones are reserved for others.
+    /// Adds the container's previous addresses and other containers' reservations to each attachment, as
+    /// hints for dynamic address allocation.
     pub(crate) fn claim_addresses(&self, own: &Record, places: &mut [Attachment]) {
-        // If there is an address of each family, none needs to be assigned.
+        // Nothing to allocate if both address families have a static address.
         if places.iter().all(|place| place.addresses.len() == 2) {
             return;
         }

@@ -1,8 +1,8 @@
-//! `docker cp` and `docker export`: files from and to a container as tar streams.
+//! Copies files to and from containers as tar streams (`docker cp` and `docker export`).
 //!
-//! A container may change its files while they are read, and may contain any paths. So the kernel resolves
-//! every path beneath the container's root. Archives are packed and unpacked in blocking threads, which a
-//! socket connects to the caller. So no archive is held in memory.
+//! Container files are untrusted and may change concurrently, so the kernel resolves every path beneath the
+//! container's root. Archives are packed and unpacked on blocking threads and streamed through a socket pair,
+//! never buffered in full.
 
 use super::Containers;
 use crate::container::Container;
@@ -40,27 +40,35 @@ impl Containers {
         rootfs::resolve_path(container, &path, access, remap, |name| self.volumes.mount_temporarily(name))
     }
 
-    /// Information about a path in a container. A link in the last component is not followed, unless the path
-    /// ends in `/` or `/.`.
+    /// Returns metadata for a path in a container. A symlink in the last component is followed only if the
+    /// path ends in `/` or `/.`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container or path does not exist, the file system cannot be mounted, or a path ending in
+    /// `/` is not a directory.
     pub async fn archive_stat(&self, reference: &str, path: &str) -> Result<PathStat> {
         let (this, container) = (self.clone(), self.index.find(reference)?);
         let (path, reference) = (path.to_owned(), reference.to_owned());
-        blocking("looking at a path", move || {
+        blocking("inspecting a path", move || {
             let place = this.resolve_path(&container, &path, Access::Read)?;
             stat_of(&place, &path, &reference)
         })
         .await
     }
 
-    /// Returns a path in a container as a tar stream. The names of its entries start with the last component
-    /// of the path; that is `.` for `DIR/.` and `/` for the root. Clients replace it by the name that they
-    /// want.
+    /// Returns a path in a container as a tar stream. Entry names are prefixed with the last path component
+    /// (`.` for `DIR/.`, `/` for the root), which clients replace with the destination name.
+    ///
+    /// # Errors
+    ///
+    /// Fails under the same conditions as [`Self::archive_stat`], or if the stream cannot be created.
     pub async fn archive_get(&self, reference: &str, path: &str) -> Result<(PathStat, ArchiveReader)> {
         let (this, container) = (self.clone(), self.index.find(reference)?);
         let (asked, named) = (path.to_owned(), reference.to_owned());
         let (stat, place) = {
             let container = Arc::clone(&container);
-            blocking("looking at a path", move || {
+            blocking("inspecting a path", move || {
                 let place = this.resolve_path(&container, &asked, Access::Read)?;
                 Ok((stat_of(&place, &asked, &named)?, place))
             })
@@ -73,9 +81,16 @@ impl Containers {
         Ok((stat, reader))
     }
 
-    /// Unpacks a tar stream (plain, gzip or zstd) into a folder of a container. With `keep_kind`, a folder is
-    /// never replaced by something else, nor the other way round. With `own`, all files belong to the
-    /// container's user, if it has one. Otherwise they have the numeric owners of the archive.
+    /// Extracts a tar stream (plain, gzip or zstd) into a directory in a container.
+    ///
+    /// `keep_kind` forbids replacing a directory with a non-directory and vice versa. If `own` is set and the
+    /// container has a configured user, that user owns the files. Otherwise they keep the archive's numeric
+    /// owners.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist, `path` is not a writable directory, or the archive cannot be
+    /// read or extracted.
     pub async fn archive_put(
         &self,
         reference: &str,
@@ -85,27 +100,27 @@ impl Containers {
         own: bool,
     ) -> Result<()> {
         let container = self.index.find(reference)?;
-        let (near, far) = UnixStream::pair().map_err(io("make a pipe for", path))?;
-        near.set_nonblocking(true).map_err(io("make a pipe for", path))?;
-        let mut near = tokio::net::UnixStream::from_std(near).map_err(io("make a pipe for", path))?;
+        let (near, far) = UnixStream::pair().map_err(io("create a pipe for", path))?;
+        near.set_nonblocking(true).map_err(io("create a pipe for", path))?;
+        let mut near = tokio::net::UnixStream::from_std(near).map_err(io("create a pipe for", path))?;
         let feeding = gantry_task::spawn(async move {
-            // If unpacking fails, the other end of the socket is closed, and this copy ends too. The
-            // unpacking thread reports the reason.
+            // If extraction fails, the socket closes and the copy stops. The extraction thread reports the
+            // error.
             let copied = tokio::io::copy(&mut archive, &mut near).await;
             drop(near);
             copied
         });
         let (this, owner) = (self.clone(), Arc::clone(&container));
         let (path, reference) = (path.to_owned(), reference.to_owned());
-        // The container must not start while its layers are mounted for writing. Only the place tells whether they are,
-        // because a process may end at any moment.
+        // The container must not start while its layers are mounted for writing. The process can exit at any
+        // time, so we only know whether we mounted them once the path is resolved.
         let operation = container.operation.lock().await;
         let (free, is_freed) = tokio::sync::oneshot::channel();
         let locked = async move { is_freed.await.is_err().then_some(operation) };
         let unpacking = blocking("unpacking an archive", move || {
             let place = this.resolve_path(&owner, &path, Access::Write)?;
             if place.is_of_process() {
-                // Nobody listens if the client has gone.
+                // The receiver is dropped if the client disconnected.
                 let _ = free.send(());
             }
             if !place.writable {
@@ -115,7 +130,9 @@ impl Containers {
             let user = if own { user_of(&owner)? } else { None };
             let unpack = || unpack_into(target, far, &path, keep_kind, user, place.shift.as_ref());
             match &place.shift {
-                Some(shift) => shift.as_root(unpack).map_err(io("take the container's ids for", &path))?,
+                Some(shift) => {
+                    shift.as_root(unpack).map_err(io("switch to the container's UID and GID for", &path))?
+                }
                 None => unpack(),
             }
         });
@@ -124,13 +141,17 @@ impl Containers {
         let fed = feeding.await;
         unpacked?;
         if let Ok(Err(error)) = fed {
-            return Err(invalid("the archive could not be read to its end", error));
+            return Err(invalid("failed to read the complete archive", error));
         }
         self.index.event(&container, "extract-to-dir", &[]);
         Ok(())
     }
 
-    /// The whole file system of a container as a tar stream, without volumes.
+    /// Exports a container's file system, excluding volumes, as a tar stream.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist, its layers cannot be mounted, or the stream cannot be created.
     pub async fn export(&self, reference: &str) -> Result<ArchiveReader> {
         let container = self.index.find(reference)?;
         let subject = Arc::clone(&container);
@@ -140,7 +161,7 @@ impl Containers {
     }
 }
 
-/// Whether a link in the last component is followed.
+/// Returns whether to follow a symlink in the last path component.
 fn follows(path: &str) -> bool {
     path.ends_with('/') || path.ends_with("/.")
 }
@@ -195,27 +216,27 @@ fn go_mode(mode: u32) -> u32 {
     kind | bit(0o4000, 23) | bit(0o2000, 22) | bit(0o1000, 20) | (mode & 0o777)
 }
 
-/// Runs a packer in a thread. The reader gets its output. A failure in the middle is logged and truncates the
-/// stream, which every tar reader notices.
+/// Runs `pack` on a blocking thread and returns its output as a stream. A failure is logged and truncates the
+/// stream, which tar readers detect.
 fn packed(
     pack: impl FnOnce(&mut dyn Write) -> std::io::Result<()> + Send + 'static,
 ) -> Result<ArchiveReader> {
-    let (near, far) = UnixStream::pair().map_err(io("make a pipe for", "archive"))?;
-    near.set_nonblocking(true).map_err(io("make a pipe for", "archive"))?;
-    let near = tokio::net::UnixStream::from_std(near).map_err(io("make a pipe for", "archive"))?;
+    let (near, far) = UnixStream::pair().map_err(io("create a pipe for", "archive"))?;
+    near.set_nonblocking(true).map_err(io("create a pipe for", "archive"))?;
+    let near = tokio::net::UnixStream::from_std(near).map_err(io("create a pipe for", "archive"))?;
     gantry_task::spawn_blocking(move || {
         let mut out = BufWriter::with_capacity(CHUNK_SIZE, far);
         let done = pack(&mut out).and_then(|()| out.flush());
         match done {
             Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {}
-            Err(error) => tracing::warn!(%error, "pack files of a container"),
+            Err(error) => tracing::warn!(%error, "failed to archive container files"),
             Ok(()) => {}
         }
     });
     Ok(Box::new(near))
 }
 
-/// Packs a path and everything below it, under a given name.
+/// Archives a path recursively under `name`.
 fn pack_path(place: &RootedPath, links: Links, name: &str, out: &mut dyn Write) -> std::io::Result<()> {
     let stat = place.root.stat(&place.path, links)?;
     let base = name.as_bytes();
@@ -232,14 +253,14 @@ fn pack_path(place: &RootedPath, links: Links, name: &str, out: &mut dyn Write) 
     packer.tar.finish()
 }
 
-/// The name of a path in the archive.
+/// Returns the entry name for `path` under `base`.
 fn beneath(base: &[u8], path: &Path) -> Vec<u8> {
     let slash: &[u8] = if base.ends_with(b"/") { b"" } else { b"/" };
     [base, slash, path.as_os_str().as_bytes()].concat()
 }
 
-/// Writes entries with exact names, such as non-UTF-8 bytes, `./x` and `/x`. A tar library would normalise
-/// them.
+/// A tar writer that preserves entry names exactly, including non-UTF-8 bytes, `./x` and `/x`, which the tar
+/// library would normalize.
 struct Packer<'a> {
     tar: tar::Builder<&'a mut dyn Write>,
     /// Names of files with several hard links, by device and inode.
@@ -281,7 +302,7 @@ impl Packer<'_> {
                 let size = u64::try_from(stat.st_size).unwrap_or(0);
                 header.set_entry_type(tar::EntryType::Regular);
                 header.set_size(size);
-                // If the file shrinks meanwhile, it is padded with zeros; if it grows, it is cut.
+                // If the file changes size concurrently, pad it with zeros or truncate it.
                 let content = file.chain(std::io::repeat(0)).take(size);
                 self.append(header, name, b"", content)
             }
@@ -317,7 +338,7 @@ impl Packer<'_> {
         self.tar.append(&header, content)
     }
 
-    /// GNU's format for names that are too long for a header: a preceding entry with the name as its content.
+    /// Writes a GNU long-name entry if `name` does not fit in the header.
     fn long(&mut self, kind: tar::EntryType, name: &[u8]) -> std::io::Result<()> {
         if name.len() <= NAME_FIELD_LEN {
             return Ok(());
@@ -332,7 +353,7 @@ impl Packer<'_> {
     }
 }
 
-/// Length of the name's field in a header.
+/// Size of the name field in a tar header, in bytes.
 const NAME_FIELD_LEN: usize = 100;
 
 fn fill(field: &mut [u8; NAME_FIELD_LEN], name: &[u8]) {
@@ -341,7 +362,7 @@ fn fill(field: &mut [u8; NAME_FIELD_LEN], name: &[u8]) {
     field[..length].copy_from_slice(&name[..length]);
 }
 
-/// The folder of a container into which an archive is unpacked.
+/// Opens the destination directory for extraction.
 fn dir_at(place: &RootedPath, asked: &str, container: &str) -> Result<Root> {
     let is_dir = |root: Root| match root.open_dir("") {
         Ok(_) => Ok(root),
@@ -354,7 +375,7 @@ fn dir_at(place: &RootedPath, asked: &str, container: &str) -> Result<Root> {
     })
 }
 
-/// The user and group of a container's process, according to its configuration.
+/// Resolves the container's configured user to a UID and GID.
 fn user_of(container: &Container) -> Result<Option<(u32, u32)>> {
     let record = container.record().clone();
     if record.spec.program.user.is_empty() {
@@ -376,7 +397,7 @@ fn unpack_into(
     let mut source = BufReader::with_capacity(CHUNK_SIZE, decoder);
     let mut reader = TarReader::new(&mut source);
     let refused = |error: gantry_images::unpack::UnpackError| {
-        invalid(format!("unpack into {}", Path::new(path).display()), error)
+        invalid(format!("failed to extract into {}", Path::new(path).display()), error)
     };
     let options = Options {
         limits: Limits::default(),
@@ -386,7 +407,7 @@ fn unpack_into(
         shift,
     };
     unpack_with(&mut reader, target, &options).map_err(refused)?;
-    // Data after the end of the archive must be read too, so that the sender does not get a broken pipe.
+    // Drain trailing data so that the sender does not get a broken pipe.
     std::io::copy(&mut source, &mut std::io::sink()).map_err(io("read archive for", path))?;
     Ok(())
 }

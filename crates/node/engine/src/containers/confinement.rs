@@ -1,4 +1,4 @@
-//! What the kernel's security modules are told about a container.
+//! AppArmor and SELinux confinement of containers.
 
 use super::Containers;
 use crate::container::Container;
@@ -11,7 +11,8 @@ use gantry_model::container::{IpcMode, MountSource, PidMode, Spec};
 use gantry_runtime::oci;
 
 impl Containers {
-    /// Decides it for a new container. Its labels stay, because files get them.
+    /// Selects the profile and labels for a new container. The labels never change, because they are applied
+    /// to files.
     pub(super) fn confinement(&self, spec: &Spec) -> Result<Confinement> {
         let (process_label, mount_label) = self.labels(spec)?.unwrap_or_default();
         Ok(Confinement { apparmor_profile: apparmor::profile(&spec.security)?, process_label, mount_label })
@@ -22,7 +23,7 @@ impl Containers {
         if !self.context.config.selinux || asked.disable {
             return Ok(None);
         }
-        // With a label of its own, it could not use what it shares.
+        // A distinct label would block access to shared namespaces.
         match (&spec.pid, &spec.ipc) {
             _ if *asked != Default::default() => {}
             _ if spec.security.privileged => return Ok(None),
@@ -39,7 +40,7 @@ impl Containers {
         Ok(Some(selinux::labels(&selinux::contexts(), asked, &selinux::new_level(&used))))
     }
 
-    /// Adds it to the configuration of a run, loads the profile, and labels the files. Blocks.
+    /// Adds the confinement to the OCI spec, loads the AppArmor profile and relabels files. Blocking.
     pub(super) fn confine(
         &self,
         container: &Container,
@@ -47,7 +48,7 @@ impl Containers {
         around: &Environment,
         config: &mut oci::Spec,
     ) -> Result<()> {
-        // The host may have got or lost AppArmor since the container was made.
+        // AppArmor may have been enabled or disabled since the container was created.
         let profile = apparmor::profile(&record.spec.security)?;
         apparmor::ensure(&profile)?;
         let now = Confinement { apparmor_profile: profile, ..record.confinement.clone() };
@@ -63,7 +64,7 @@ impl Containers {
     fn label_files(&self, record: &Record, around: &Environment, own: &str) -> Result<()> {
         let shared = selinux::shared(own);
         let shm = around.shm.iter().filter(|_| record.spec.ipc == Some(IpcMode::Shareable));
-        // Containers that join its network get the same files in /etc.
+        // Containers that join this network namespace share these /etc files.
         around.etc.iter().try_for_each(|(_, path)| selinux::relabel(path, &shared))?;
         around
             .files

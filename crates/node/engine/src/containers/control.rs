@@ -1,7 +1,7 @@
-//! Requests for an existing container: stop, kill, restart, pause, rename, change limits, resize.
+//! Operations on existing containers: stop, kill, restart, pause, rename, update and resize.
 //!
-//! Nobody holds a container's operation lock while waiting for a process to end, because the task that
-//! records the end takes the lock itself.
+//! Never hold a container's operation lock while waiting for its process to exit: the task that records the
+//! exit needs the same lock.
 
 use super::Containers;
 use super::refused;
@@ -22,14 +22,18 @@ use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a process may take to end after SIGKILL before the request fails.
+/// Maximum time to wait for a process to exit after SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long after its start a program may still lack its signal handlers.
+/// Time allowed for a new process to install its signal handlers.
 const STARTUP_WINDOW: Duration = Duration::from_secs(10);
 
 impl Containers {
-    /// Stops a container: sends its stop signal, then SIGKILL when the time is over. Returns
-    /// [`Error::Already`] if it does not run.
+    /// Stops a container by sending its stop signal, followed by SIGKILL after the timeout.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Already`] if the container is not running. Also fails if the container does not
+    /// exist, the signal is invalid, the process survives SIGKILL, or the record cannot be saved.
     pub async fn stop(
         &self,
         reference: &str,
@@ -43,7 +47,11 @@ impl Containers {
         .await
     }
 
-    /// Stops a container because the machine goes down. This is not the user's stop, so its restart policy still holds.
+    /// Stops a container for host shutdown. Unlike a manual stop, this leaves the restart policy in effect.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist, the process cannot be killed, or the record cannot be saved.
     pub async fn halt(&self, reference: &str) -> Result<()> {
         let container = self.index.find(reference)?;
         let Some(run) = container.run() else { return Ok(()) };
@@ -75,7 +83,7 @@ impl Containers {
         self.end_run(container, run, signal, time_limit).await
     }
 
-    /// Sends a signal, then SIGKILL when the time is over, and waits until the end is on the disk.
+    /// Sends `signal`, then SIGKILL after `timeout`, and waits until the exit is persisted.
     async fn end_run(
         &self,
         container: &Arc<Container>,
@@ -85,13 +93,13 @@ impl Containers {
     ) -> Result<()> {
         let gone = match self.signal_run(container, &run, signal).await {
             Ok(()) => self.gone_within(&run, container, timeout).await,
-            // Any number is allowed as a stop signal, even if Linux does not have it. Then the process never
-            // gets a signal, so there is no reason to wait.
+            // The stop signal may be a number that Linux rejects. Nothing was delivered, so skip the grace
+            // period.
             Err(error) => {
                 tracing::warn!(
                     container = container.id.short(),
                     error = error.full_message(),
-                    "send a stop signal"
+                    "failed to send the stop signal"
                 );
                 false
             }
@@ -99,12 +107,11 @@ impl Containers {
         if !gone {
             self.signal_run(container, &run, signal::KILL).await?;
             if !self.gone_within(&run, container, Some(KILL_TIMEOUT)).await {
-                return Err(refused("stop", container, "it did not end within 10 s after SIGKILL"));
+                return Err(refused("stop", container, "it did not exit within 10s of SIGKILL"));
             }
         }
         self.index.event(container, "stop", &[]);
-        // The record is saved, so that a container that the user stopped stays stopped even after a power
-        // failure.
+        // Save now so that a manually stopped container stays stopped after a power failure.
         if container.life.borrow().removed { Ok(()) } else { self.index.save(container).await }
     }
 
@@ -131,13 +138,12 @@ impl Containers {
         }
     }
 
-    /// Waits until the end of a run has been recorded.
+    /// Waits until the run's exit has been recorded. Returns false on timeout.
     async fn gone_within(&self, run: &Run, container: &Container, timeout: Option<Duration>) -> bool {
         let mut life = container.life.subscribe();
         let same = || container.run().is_some_and(|now| now.is(run));
         let gone = async {
-            // If the container removes itself, this waits for the removal; otherwise until the end is
-            // recorded.
+            // With auto-remove, this also waits for the removal.
             while same() || (!life.borrow().removed && life.borrow().running) {
                 if life.changed().await.is_err() {
                     return;
@@ -153,7 +159,7 @@ impl Containers {
         }
     }
 
-    /// Sends a signal to a run. A frozen container is thawed, so that it can receive the signal.
+    /// Signals the process, thawing a paused container so that the signal is delivered.
     async fn signal_run(&self, container: &Container, run: &Run, signal: i32) -> Result<()> {
         self.deliver(container, run, signal)?;
         self.index.event(container, "kill", &[("signal", signal.to_string())]);
@@ -163,8 +169,8 @@ impl Containers {
         Ok(())
     }
 
-    /// Sends a signal to a run. If the program has just started and has no handler yet, it would lose the
-    /// signal. Then the signal is sent once the handler exists.
+    /// Signals the process. If it has just started and would drop the signal for lack of a handler, delivery
+    /// is deferred until the handler is installed.
     fn deliver(&self, container: &Container, run: &Run, signal: i32) -> Result<()> {
         let age = {
             let started = container.record().state.started_at;
@@ -192,13 +198,22 @@ impl Containers {
                 () = closing.cancelled() => {}
             }
             if let Err(error) = send(&run) {
-                tracing::debug!(pid = run.pid, error = error.full_message(), "send a signal that was kept");
+                tracing::debug!(
+                    pid = run.pid,
+                    error = error.full_message(),
+                    "failed to send a deferred signal"
+                );
             }
         });
         Ok(())
     }
 
-    /// Sends a signal to a container's process. The default is SIGKILL. After SIGKILL this waits for the end.
+    /// Sends a signal (SIGKILL by default) to a container. For SIGKILL, waits until the process exits.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the signal is invalid, the container does not exist or is not running, or the process
+    /// survives SIGKILL. A paused container accepts only SIGKILL and its stop signal.
     pub async fn kill(&self, reference: &str, signal: Option<&str>) -> Result<()> {
         let signal = signal.filter(|s| !s.is_empty()).map_or(Ok(signal::KILL), signal::parse)?;
         self.run_to_completion(reference, move |this: Self, container: Arc<Container>| async move {
@@ -229,12 +244,17 @@ impl Containers {
             self.index.event(container, "kill", &[("signal", signal.to_string())]);
         }
         if signal == signal::KILL && !self.gone_within(&run, container, Some(KILL_TIMEOUT)).await {
-            return Err(refused("kill", container, "it did not end within 10 s after SIGKILL"));
+            return Err(refused("kill", container, "it did not exit within 10s of SIGKILL"));
         }
         Ok(())
     }
 
-    /// Stops a container if it runs, and starts it again.
+    /// Stops a container if it is running, then starts it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist, the signal is invalid, or either step fails (see [`Self::stop`]
+    /// and [`Self::start`]).
     pub async fn restart(
         &self,
         reference: &str,
@@ -243,8 +263,8 @@ impl Containers {
     ) -> Result<()> {
         let signal = signal.filter(|s| !s.is_empty()).map(signal::parse_stop).transpose()?;
         self.run_to_completion(reference, move |this: Self, container: Arc<Container>| async move {
-            // A container with auto-remove must not remove itself between stop and start, and who waits for its end must
-            // not mistake this for it.
+            // Suppress auto-removal between stop and start, and let waiters distinguish a restart from a
+            // final exit.
             container.keep.send_replace(true);
             let restarted = this.stop_and_start(&container, signal, timeout).await;
             container.keep.send_replace(false);
@@ -267,19 +287,19 @@ impl Containers {
         }
         let _operation = container.operation.lock().await;
         match self.start_locked(container).await {
-            // Someone else has already started it.
+            // A concurrent request may have started the container.
             Ok(()) | Err(Error::Already(..)) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    /// Whether somebody asked for the end of the container's last run.
+    /// Returns whether the container's last run was stopped explicitly.
     pub fn was_stopped(&self, reference: &str) -> bool {
         self.index.find(reference).is_ok_and(|container| container.record().stopped_by_user)
     }
 
-    /// Refuses every later start of a container, with this reason. A start that is in progress finishes first, so a
-    /// stop after this call is final.
+    /// Makes all future starts of a container fail with `reason`. Waits for any start in progress, so a
+    /// subsequent stop is final.
     pub async fn disable(&self, reference: &str, reason: String) {
         let Ok(container) = self.index.find(reference) else { return };
         let _operation = container.operation.lock().await;
@@ -289,17 +309,17 @@ impl Containers {
         }
     }
 
-    /// Whether [`Containers::disable`] was called for a container.
+    /// Returns whether [`Containers::disable`] was called for a container.
     pub fn is_disabled(&self, reference: &str) -> bool {
         self.index.find(reference).is_ok_and(|container| container.record().start_refusal.is_some())
     }
 
-    /// Waits until `holds` accepts a container. It is asked at once, and after each start, pause, exit and change of health,
-    /// but never in the middle of an operation.
+    /// Waits until the predicate `holds` is true for a container. The predicate runs immediately and after
+    /// every start, pause, exit and health change, but never during an operation.
     ///
     /// # Errors
     ///
-    /// Fails if the container is removed.
+    /// Fails if the container does not exist or is removed.
     pub async fn wait_until(
         &self,
         reference: &str,
@@ -318,21 +338,30 @@ impl Containers {
                     return Ok(Box::new(view));
                 }
             }
-            // The sender belongs to the container.
+            // Cannot fail: `container` keeps the sender alive.
             let _changed = life.changed().await;
         }
     }
 
-    /// Waits until a container is not between the stop and the start of a restart.
+    /// Waits for any user-requested restart in progress to finish.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist.
     pub async fn restarted(&self, reference: &str) -> Result<()> {
         let container = self.index.find(reference)?;
         let mut keep = container.keep.subscribe();
-        // The sender belongs to the container.
+        // Cannot fail: `container` keeps the sender alive.
         let _ended = keep.wait_for(|keep| !keep).await;
         Ok(())
     }
 
-    /// Freezes all processes of a container.
+    /// Pauses all processes in a container.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist, is not running or is already paused, or if freezing it or
+    /// saving its record fails.
     pub async fn pause(&self, reference: &str) -> Result<()> {
         self.run_to_completion(reference, |this: Self, container: Arc<Container>| async move {
             let _operation = container.operation.lock().await;
@@ -352,7 +381,12 @@ impl Containers {
         .await
     }
 
-    /// Thaws all processes of a container.
+    /// Resumes all processes in a paused container.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist, is not paused or is being migrated, or if thawing it or saving
+    /// its record fails.
     pub async fn unpause(&self, reference: &str) -> Result<()> {
         self.run_to_completion(reference, |this: Self, container: Arc<Container>| async move {
             let _operation = container.operation.lock().await;
@@ -360,7 +394,7 @@ impl Containers {
                 return Err(Conflict::NotPaused(container.id.clone()).into());
             }
             if this.is_held(&container.id) {
-                return Err(super::refused("unpause", &container, "it is moving to another node"));
+                return Err(super::refused("unpause", &container, "it is being migrated to another node"));
             }
             this.thaw(&container).await?;
             container.step(Step::Unpaused, "unpause")?;
@@ -371,10 +405,15 @@ impl Containers {
         .await
     }
 
-    /// Gives a container another name.
+    /// Renames a container.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist, the name is invalid, unchanged or in use, or the record cannot
+    /// be saved.
     pub async fn rename(&self, reference: &str, name: &str) -> Result<()> {
         let name = name.to_owned();
-        // A caller that gives up in the middle must not leave both names taken.
+        // Cancellation must not leave both names reserved.
         self.run_to_completion(reference, |this: Self, container: Arc<Container>| async move {
             this.rename_whole(&container, &name).await
         })
@@ -387,7 +426,7 @@ impl Containers {
         }
         let name = check_name(name).map_err(rejected)?.to_owned();
         let _operation = container.operation.lock().await;
-        // Nobody would free the name of a container that was removed meanwhile.
+        // If the container was removed in the meantime, the new name would never be released.
         if container.life.borrow().removed {
             return Err(Error::NoSuchContainer(container.id.to_string()));
         }
@@ -412,7 +451,13 @@ impl Containers {
         Ok(())
     }
 
-    /// Changes limits, restart policy and the time to end. They apply to a running container at once. Returns warnings.
+    /// Updates a container's resource limits, restart policy and stop timeout, with immediate effect. Returns
+    /// warnings.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist, the limits are invalid or cannot be applied, the restart policy
+    /// conflicts with auto-remove, or the record cannot be saved.
     pub async fn update(&self, reference: &str, update: UpdateRequest) -> Result<Vec<String>> {
         let container = self.index.find(reference)?;
         let _operation = container.operation.lock().await;
@@ -431,8 +476,7 @@ impl Containers {
             let resources = limits::to_oci(&changed.spec.resources)?;
             let path = self.cgroup_of(&container);
             match blocking("updating limits", move || devices::apply(&path, &resources)).await {
-                // A container that has just ended has no cgroup any more. The limits then apply to its next
-                // run.
+                // The container just exited and its cgroup is gone. The limits apply to the next run.
                 Err(_) if run.has_ended() => {}
                 other => other?,
             }
@@ -443,7 +487,11 @@ impl Containers {
         Ok(limits::fixed(&update.resources))
     }
 
-    /// Sets the size of a container's terminal.
+    /// Resizes a container's TTY.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist or is not running, or if its monitor is unreachable.
     pub async fn resize(&self, reference: &str, rows: u16, columns: u16) -> Result<()> {
         let container = self.index.find(reference)?;
         let run = container.run().ok_or_else(|| Error::NotRunning(container.id.to_string()))?;

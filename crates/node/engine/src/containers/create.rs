@@ -1,5 +1,5 @@
-//! Creating a container: merges and checks the configuration, creates the parts in order, and undoes this in
-//! reverse after a failure.
+//! Container creation: merges and validates the configuration, creates the resources in order, and rolls back
+//! in reverse order on failure.
 
 use super::endpoints::{self, memberships, place_links};
 use super::{Containers, image_config, image_error, init_layer, merge, mounts, restart};
@@ -26,17 +26,22 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// How many random names are tried before the container is named after its id.
+/// Number of random names to try before falling back to the short ID.
 const NAME_ATTEMPTS: u32 = 200;
-/// The user's word for the limit of a container's own layer.
+/// Option that limits the size of the writable layer, as shown in error messages.
 pub(super) const DISK_LIMIT: &str = "--storage-opt size";
 
 impl Containers {
-    /// Creates a container. It is durable when this returns.
+    /// Creates a container and persists it before returning.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spec is invalid, the image does not exist, the name is in use, or the container's files,
+    /// volumes or record cannot be created.
     pub fn create(&self, request: CreateRequest) -> BoxFuture<'_, Result<CreateResult>> {
         Box::pin(async move {
             let this = self.clone();
-            // A client that disconnects must not leave a half-made container.
+            // A client disconnect must not leave a partially created container.
             gantry_task::spawn(async move { this.create_whole(request).await })
                 .await
                 .map_err(|_| Error::Cancelled("creating a container"))?
@@ -45,8 +50,8 @@ impl Containers {
 
     async fn create_whole(&self, request: CreateRequest) -> Result<CreateResult> {
         let mut spec = request.spec;
-        // This is checked before the image's configuration is merged, because the ports that an image exposes
-        // are not the user's request.
+        // Check before merging the image configuration, so that ports exposed by the image do not count as
+        // conflicts.
         endpoints::check_shared(&spec)?;
         let image = request.image_id.as_ref().unwrap_or(&spec.image);
         let image = self.image_for(image, request.platform.as_deref())?;
@@ -87,7 +92,8 @@ impl Containers {
         Ok(CreateResult { id, warnings })
     }
 
-    /// Makes a container whose name is taken for it, or leaves nothing of it. `fill` writes into its new folders, and may block.
+    /// Creates a container whose name is already reserved, rolling back on failure. `fill` populates the new
+    /// directories and may block.
     pub(super) async fn make_or_roll_back(
         &self,
         record: Record,
@@ -108,7 +114,7 @@ impl Containers {
         }
     }
 
-    /// Creates the parts on disk, then the record. Until the record is durable, the container does not exist.
+    /// Creates the on-disk resources, then the record. The container exists only once the record is durable.
     async fn make(
         &self,
         mut record: Record,
@@ -116,11 +122,12 @@ impl Containers {
         fill: impl FnOnce(&mut Record) -> Result<()> + Send + 'static,
     ) -> Result<Arc<Container>> {
         let this = self.clone();
-        let mut record = blocking("making a container's files", move || {
+        let mut record = blocking("creating container files", move || {
             record.confinement = this.confinement(&record.spec)?;
             record.rootfs = this.prepare_rootfs(&record)?;
             if let Some(bytes) = record.spec.disk_limit {
-                // overlayfs moves files from one to the other, which is possible only within a project.
+                // overlayfs renames files from workdir to upperdir, so both must be in the same quota
+                // project.
                 crate::quota::limit(DISK_LIMIT, &record.rootfs.upper, &[&record.rootfs.work], bytes)?;
             }
             this.make_dirs(&mut record, files)?;
@@ -150,35 +157,35 @@ impl Containers {
         self.with_init_layer(rootfs, init_layer::LayerKind::Container)
     }
 
-    /// Adds the layer with mount points above the image's layers. Blocks.
+    /// Adds the init layer, which holds mount points, on top of the image layers. Blocking.
     pub(super) fn with_init_layer(&self, mut rootfs: Rootfs, user: init_layer::LayerKind) -> Result<Rootfs> {
         let places = init_layer::layer(&self.context.config.data_dir.join("places"), &rootfs.lower, user)?;
         rootfs.lower.insert(0, places);
         Ok(rootfs)
     }
 
-    /// Creates a container's folder and the files that it gets. Blocks.
+    /// Creates the container directory and writes the injected files. Blocking.
     pub(super) fn make_dirs(&self, record: &mut Record, files: Vec<InjectedFile>) -> Result<()> {
         let dir = self.context.container_dir(&record.id);
-        std::fs::DirBuilder::new().mode(0o700).create(&dir).map_err(io("create folder", &dir))?;
+        std::fs::DirBuilder::new().mode(0o700).create(&dir).map_err(io("create directory", &dir))?;
         record.files = self.write_files(&record.id, files)?;
         Ok(())
     }
 
-    /// Undoes [`Self::make`]. Named volumes are kept, because the user knows them.
+    /// Undoes [`Self::make`]. Keeps named volumes, which users manage themselves.
     async fn roll_back(&self, id: &ContainerId) {
         let (this, gone) = (self.clone(), id.clone());
-        let removed = blocking("taking back a half-made container", move || {
+        let removed = blocking("rolling back container creation", move || {
             let rootfs = this.context.images.remove_rootfs(gone.as_str()).map_err(image_error);
             let dir = this.context.discard(&this.context.container_dir(&gone));
             rootfs.and(dir).and(this.remove_files(&gone))
         });
         if let Err(error) = removed.await {
-            // The next opening of the engine removes the rest.
+            // Leftovers are removed on the next engine start.
             tracing::warn!(
                 container = id.short(),
                 error = error.full_message(),
-                "take back a half-made container"
+                "failed to roll back container creation"
             );
         }
         self.volumes.release(id);
@@ -191,9 +198,9 @@ impl Containers {
         }
         let images = &self.context.images;
         let mut image = images.get(name).map_err(|error| match error.kind() {
-            // A pull cannot help here.
+            // Avoid "not found", which would make the client attempt a pull.
             gantry_images::ErrorKind::NotFound if Reference::parse(name).is_err() && !is_id(name) => {
-                parameter(format!("invalid reference format: {name:?} names no image"))
+                parameter(format!("invalid reference format: {name:?} is not a valid image name"))
             }
             gantry_images::ErrorKind::NotFound => Error::NoSuchImage(with_tag(name)),
             _ => image_error(error),
@@ -202,7 +209,8 @@ impl Containers {
             let wanted = Platform::parse(wanted).map_err(rejected)?;
             let id = images.for_platform(name, &wanted).map_err(|error| match error {
                 gantry_images::Error::OtherPlatform { found, .. } => Error::NoSuchImage(format!(
-                    "{name}: it was found but does not provide the specified platform ({wanted}); it is for {found}"
+                    "{name}: it was found but does not provide the specified platform ({wanted}); it is \
+                     for {found}"
                 )),
                 other => image_error(other),
             })?;
@@ -220,9 +228,9 @@ impl Containers {
         Ok(ResolvedImage { id: image.id, os: own.os, program, warning })
     }
 
-    /// Names other containers by their ids, and fills in the engine's defaults.
+    /// Resolves references to other containers to IDs and applies the engine defaults.
     pub(super) fn complete(&self, spec: &mut Spec, warnings: &mut Vec<String>) -> Result<()> {
-        // In the default bridge network, links work differently, even if the request names it by its id.
+        // Links behave differently on the default bridge network, so recognize it by ID as well.
         if !spec.links.is_empty()
             && let NetworkMode::Named(name) = &mut spec.network
             && let Ok(network) = self.sandboxes.networks().inspect(name)
@@ -241,11 +249,11 @@ impl Containers {
         self.fill_defaults(spec, warnings)
     }
 
-    /// Fills in the engine's defaults, so that inspect shows them. Refuses what this engine does not offer.
+    /// Writes the engine defaults into the spec so that inspect shows them, and rejects unsupported settings.
     pub(super) fn fill_defaults(&self, spec: &mut Spec, warnings: &mut Vec<String>) -> Result<()> {
         let config = &self.context.config;
         spec.ipc.get_or_insert_with(|| config.default_ipc.clone());
-        // As with Docker, the default is not for privileged containers on cgroup v1.
+        // As in Docker, the default does not apply to privileged containers on cgroup v1.
         if !spec.security.privileged || crate::devices::unified_cgroups() {
             spec.cgroup_namespace = spec.cgroup_namespace.or(config.default_cgroup_namespace);
         }
@@ -265,7 +273,7 @@ impl Containers {
         self.check_cgroups(&spec.resources)
     }
 
-    /// Refuses limits that nothing would enforce.
+    /// Rejects resource limits if cgroups are unavailable.
     pub(super) fn check_cgroups(&self, resources: &Resources) -> Result<()> {
         if self.context.config.has_cgroups || limits::to_oci(resources)? == Default::default() {
             return Ok(());
@@ -273,8 +281,8 @@ impl Containers {
         self.context.need_cgroups("limit the resources of a container")
     }
 
-    /// Finds a container that a create request refers to. If it does not exist, the error is a bad parameter:
-    /// after "not found" on create, clients would pull the image.
+    /// Looks up a container referenced by a create request. A missing container is reported as an invalid
+    /// parameter, because clients react to "not found" by pulling the image.
     pub(super) fn named_in_request(&self, reference: &str) -> Result<Arc<Container>> {
         self.index.find(reference).map_err(|error| match error {
             Error::NoSuchContainer(_) => rejected(error),
@@ -282,7 +290,7 @@ impl Containers {
         })
     }
 
-    /// The mounts of the containers whose volumes this one uses, and whether they are writable.
+    /// Returns the writable flag and the mounts of each `--volumes-from` container.
     pub(super) fn inherited_mounts(&self, spec: &Spec) -> Result<Vec<(bool, Vec<ContainerMount>)>> {
         let of = |from: &VolumesFrom| {
             let mounts = self.named_in_request(&from.container)?.record().mounts.clone();
@@ -301,7 +309,7 @@ impl Containers {
         }
         for attempt in 0..NAME_ATTEMPTS {
             let mut random = [0; 2];
-            // Without randomness, the names only repeat sooner.
+            // A failure only makes name collisions more likely.
             let _ = getrandom::fill(&mut random);
             let name = names::pick(random, attempt);
             if self.index.take_name(&name, id).is_ok() {
@@ -314,7 +322,7 @@ impl Containers {
     }
 }
 
-/// The data that a container takes from its image.
+/// The settings that a container inherits from its image.
 pub(super) struct ResolvedImage {
     pub id: ImageId,
     os: String,
@@ -322,23 +330,23 @@ pub(super) struct ResolvedImage {
     warning: Option<String>,
 }
 
-/// Generates a new id.
+/// Generates a random container ID.
 pub(super) fn new_id() -> Result<ContainerId> {
     random_bytes().map(ContainerId::from_random)
 }
 
-/// Whether a name can only be an image id, which is not a valid reference.
+/// Returns whether `name` looks like an image ID rather than a reference.
 fn is_id(name: &str) -> bool {
     name.strip_prefix("sha256:").unwrap_or(name).bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// The name with its tag, because Docker's message about a missing image includes the tag.
+/// Appends the default tag if needed, to match Docker's "No such image" message.
 fn with_tag(name: &str) -> String {
     let last = name.rsplit('/').next().unwrap_or(name);
     if last.contains([':', '@']) { name.to_owned() } else { format!("{name}:latest") }
 }
 
-/// Refuses a runtime that the engine does not know.
+/// Rejects an unknown runtime name.
 pub(super) fn check_runtime(name: &str, config: &EngineConfig) -> Result<()> {
     if config.runtimes.contains_key(name) {
         return Ok(());
@@ -347,7 +355,7 @@ pub(super) fn check_runtime(name: &str, config: &EngineConfig) -> Result<()> {
     Err(parameter(format!("unknown or invalid runtime name: {name} (known: {known})")))
 }
 
-/// Refuses impossible settings before anything is created.
+/// Validates the spec before any resources are created.
 pub(super) fn check(spec: &Spec) -> Result<()> {
     spec::check(spec)?;
     restart::check(spec.restart, spec.auto_remove)?;
@@ -361,7 +369,7 @@ pub(super) fn check(spec: &Spec) -> Result<()> {
             )));
         }
     }
-    // Most containers have no limits, and the kernel takes a while to say what this host has.
+    // Detecting host resources is slow, and most containers have no limits.
     if spec.resources == Resources::default() {
         return Ok(());
     }

@@ -1,5 +1,5 @@
-//! A container's requests to networks, and the ports that it publishes: checked, completed, and converted for
-//! the network layer.
+//! Validates a container's endpoint settings and published ports, applies defaults, and converts them for the
+//! network layer.
 
 use crate::error::{Error, Result, parameter};
 use crate::record::Record;
@@ -12,10 +12,10 @@ use gantry_network::{Attachment, DnsSettings, PortSpec, Sandbox, options};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// The label of containers to which the cluster has already assigned addresses.
+/// Label of swarm task containers, whose addresses the cluster has already assigned.
 pub(crate) const TASK_LABEL: &str = "com.docker.swarm.task.id";
 
-/// The networks of a new container: that of its mode, and the others that it names.
+/// Returns a new container's networks: the one selected by its network mode and any additional ones.
 pub(crate) fn memberships(
     first: &NetworkMode,
     asked: &BTreeMap<String, EndpointSpec>,
@@ -46,20 +46,20 @@ pub(crate) fn memberships(
     }
     if matches!(main.as_str(), "host" | "none") && all.len() > 1 {
         return Err(parameter(
-            "container cannot be connected to multiple networks with one of the networks in private (none) or host mode",
+            "container cannot be connected to multiple networks with one of the networks in private (none) \
+             or host mode",
         ));
     }
     all.iter().try_for_each(|(network, membership)| check(network, membership))?;
     Ok(all)
 }
 
-/// Whether the network namespace belongs to something else.
+/// Returns whether the mode joins the network namespace of another container or a sandbox.
 pub(crate) fn is_shared(mode: &NetworkMode) -> bool {
     matches!(mode, NetworkMode::Container(_) | NetworkMode::Sandbox(_))
 }
 
-/// Refuses settings that would have no effect in another container's network namespace. They must be set on
-/// that container.
+/// Rejects settings that have no effect in a joined network namespace and must be set on its owner instead.
 pub(crate) fn check_shared(spec: &Spec) -> Result<()> {
     if spec.host_uts && !spec.hostname.is_empty() {
         return Err(parameter("conflicting options: hostname and the UTS mode"));
@@ -85,7 +85,7 @@ pub(crate) fn check_shared(spec: &Spec) -> Result<()> {
     }
 }
 
-/// Refuses settings that a network does not support.
+/// Rejects endpoint settings that the network does not support.
 pub(crate) fn check(network: &str, membership: &Membership) -> Result<()> {
     // This also checks the driver options.
     attachment(network, membership)?;
@@ -93,14 +93,14 @@ pub(crate) fn check(network: &str, membership: &Membership) -> Result<()> {
     let invalid = |reason: &str| parameter(format!("invalid config for network {network}: {reason}"));
     if matches!(network, "host" | "none") {
         if !wanted.options.is_empty() {
-            return Err(invalid("there is no interface that driver options could set"));
+            return Err(invalid("driver options are not supported because the network creates no interface"));
         }
         if wanted.mac.is_some() {
             return Err(parameter("conflicting options: mac-address and the network mode"));
         }
     }
     if network == "bridge" && !wanted.links.is_empty() {
-        return Err(invalid("links on the default network are given when a container is made"));
+        return Err(invalid("links on the default network can only be set when the container is created"));
     }
     if !wanted.addresses.is_empty() && matches!(network, "bridge" | "host" | "none") {
         return Err(invalid(
@@ -110,7 +110,7 @@ pub(crate) fn check(network: &str, membership: &Membership) -> Result<()> {
     Ok(())
 }
 
-/// Settings of networks that have no effect, as sentences for the user.
+/// Returns warnings for endpoint settings that have no effect.
 pub(crate) fn warnings(memberships: &Memberships, networks: &gantry_network::Networks) -> Vec<String> {
     let mut all = Vec::new();
     for (network, membership) in memberships {
@@ -118,21 +118,22 @@ pub(crate) fn warnings(memberships: &Memberships, networks: &gantry_network::Net
         let unknown = options::endpoint(&wanted.options).map(|options| options.unknown).unwrap_or_default();
         if !unknown.is_empty() && !networks.is_of_plugin(&membership.network_id) {
             all.push(format!(
-                "Driver options without a meaning for network {network}: {}",
+                "Ignoring unknown driver options for network {network}: {}",
                 unknown.join(", ")
             ));
         }
-        // A network that this node does not know belongs to the cluster.
+        // A network unknown to this node is a cluster network.
         if membership.network_id.is_empty() && wanted.mac.is_some() {
             all.push(format!(
-                "The MAC address for network {network} is discarded: in networks of a cluster it follows from the IP address"
+                "The MAC address for network {network} is discarded: on cluster networks it is derived \
+                 from the IP address"
             ));
         }
     }
     all
 }
 
-/// The ports to publish.
+/// Returns the ports to publish.
 pub(crate) fn ports(spec: &Spec) -> Result<Vec<PortSpec>> {
     let anywhere = [HostPort::default()];
     let mut list = Vec::new();
@@ -151,7 +152,9 @@ pub(crate) fn ports(spec: &Spec) -> Result<Vec<PortSpec>> {
 
 fn port_spec(port: Port, place: HostPort) -> Result<PortSpec> {
     if port.protocol == Transport::Sctp {
-        return Err(parameter(format!("invalid protocol in port \"{port}\": tcp and udp can be published")));
+        return Err(parameter(format!(
+            "invalid protocol in port \"{port}\": only tcp and udp can be published"
+        )));
     }
     Ok(PortSpec {
         host_ip: place.address,
@@ -161,7 +164,7 @@ fn port_spec(port: Port, place: HostPort) -> Result<PortSpec> {
     })
 }
 
-/// The ports of a running container: published ones with their host addresses, and exposed ones without.
+/// Maps a running container's ports to host addresses. Ports that are only exposed map to an empty list.
 pub(crate) fn port_map(record: &Record, sandbox: &Sandbox) -> BTreeMap<Port, Vec<BoundAddress>> {
     let exposed = record.spec.program.exposed_ports.iter();
     let mut map: BTreeMap<Port, Vec<BoundAddress>> = exposed.map(|port| (*port, Vec::new())).collect();
@@ -173,7 +176,7 @@ pub(crate) fn port_map(record: &Record, sandbox: &Sandbox) -> BTreeMap<Port, Vec
     map
 }
 
-/// Converts a membership for the network layer.
+/// Converts a membership to a network-layer attachment.
 pub(crate) fn attachment(name: &str, membership: &Membership) -> Result<Attachment> {
     let wanted = &membership.wanted;
     let driver = options::endpoint(&wanted.options).map_err(error)?;
@@ -189,13 +192,13 @@ pub(crate) fn attachment(name: &str, membership: &Membership) -> Result<Attachme
         interface: driver.interface,
         sysctls: driver.sysctls,
         options: wanted.options.clone(),
-        // Reserved addresses are added later, just before this is used.
+        // Address reservations are added just before the attachment is used.
         ..Attachment::default()
     })
 }
 
-/// Moves a container's links to the network that they apply to. Links in the default bridge network stay in
-/// the specification (`links`).
+/// Assigns a container's links to its primary network. Legacy links on the default bridge stay in
+/// `spec.links`.
 pub(crate) fn place_links(spec: &Spec, memberships: &mut Memberships) -> Result<()> {
     if spec.links.is_empty() {
         return Ok(());
@@ -228,7 +231,7 @@ fn conflicting_links(what: &str) -> Error {
     ))
 }
 
-/// Stores an endpoint of a container under the network's name. The user may have named the network by its id.
+/// Stores an endpoint under its network's name, even if the user specified the network by ID.
 pub(crate) fn keep_endpoint(memberships: &mut Memberships, endpoint: &Endpoint) {
     let key =
         memberships.iter().find(|(name, one)| belongs(name, one, endpoint)).map(|(name, _)| name.clone());
@@ -238,15 +241,15 @@ pub(crate) fn keep_endpoint(memberships: &mut Memberships, endpoint: &Endpoint) 
     memberships.insert(endpoint.network_name.clone(), membership);
 }
 
-/// Whether an endpoint belongs to the network of a membership.
+/// Returns whether the endpoint is on the membership's network.
 pub(crate) fn belongs(name: &str, membership: &Membership, endpoint: &Endpoint) -> bool {
     name == endpoint.network_name
         || name == endpoint.network_id.as_str()
         || membership.network_id == endpoint.network_id
 }
 
-/// /etc/resolv.conf and /etc/hosts for a container in the host's network: those of the host, with the
-/// container's own settings.
+/// Returns the contents of /etc/resolv.conf and /etc/hosts for host networking: the host's files merged with
+/// the container's settings.
 pub(crate) fn host_texts(record: &Record, dns: &DnsSettings) -> (String, String) {
     let own = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     let overridden = !(dns.servers.is_empty() && dns.search.is_empty() && dns.options.is_empty());

@@ -1,5 +1,5 @@
-//! What a start prepares around a process: its user, other containers' namespaces, shared memory, files in
-//! /etc, sources of mounts, its cgroup.
+//! Prepares a container's runtime environment: user, joined namespaces, shared memory, /etc files, mount
+//! sources and cgroup.
 
 use super::Containers;
 use super::mounts;
@@ -19,11 +19,11 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Mounts with the host paths of their sources, and the descriptors that some of these paths refer to.
+/// Mounts with their host source paths, plus the file descriptors that back some of those paths.
 type Sources = (Vec<(ContainerMount, PathBuf)>, Vec<Arc<OwnedFd>>);
 
 impl Containers {
-    /// Decides on all of it, and creates what is needed. Blocks.
+    /// Resolves the runtime environment and creates the required files and mounts. Blocking.
     pub(super) fn prepare_environment(
         &self,
         container: &Container,
@@ -74,13 +74,13 @@ impl Containers {
         if own.is_empty() { self.context.config.cgroup_parent.clone() } else { own.clone() }
     }
 
-    /// The cgroup of a container, as a path in every hierarchy.
+    /// Returns the container's cgroup path, which is the same in every hierarchy.
     pub(super) fn cgroup_of(&self, container: &Container) -> String {
         let record = container.record();
         cgroups_path(&self.parent_cgroup(&record), record.id.as_str())
     }
 
-    /// A namespace of another running container.
+    /// Resolves a namespace of another running container.
     fn joined(&self, kind: &str, other: &str) -> Result<NamespaceMode> {
         let other = self.index.find(other)?;
         let Some(run) = other.run() else {
@@ -91,7 +91,7 @@ impl Containers {
         Ok(NamespaceMode::Path(PathBuf::from(format!("/proc/{}/ns/{kind}", run.pid))))
     }
 
-    /// The ipc namespace, and the folder for /dev/shm.
+    /// Returns the IPC namespace and the host directory to mount at /dev/shm.
     fn ipc(&self, record: &Record) -> Result<(NamespaceMode, Option<PathBuf>)> {
         Ok(match &record.spec.ipc {
             Some(IpcMode::Host) => (NamespaceMode::Host, Some(PathBuf::from("/dev/shm"))),
@@ -109,23 +109,23 @@ impl Containers {
         })
     }
 
-    /// A tmpfs on the host that other containers can share.
+    /// Mounts a tmpfs on the host so that other containers can share /dev/shm.
     fn shared_memory(&self, record: &Record) -> Result<PathBuf> {
         use rustix::mount::{MountFlags, mount};
         let dir = self.context.container_dir(&record.id).join("shm");
-        std::fs::create_dir_all(&dir).map_err(io("create folder", &dir))?;
+        std::fs::create_dir_all(&dir).map_err(io("create directory", &dir))?;
         let _ = gantry_linux::mount::unmount(&dir);
         let size = record.spec.shm_size.unwrap_or(self.context.config.default_shm_size);
         let options = std::ffi::CString::new(format!("mode=1777,size={size}"))
-            .map_err(|error| io("mount memory on", &dir)(std::io::Error::other(error)))?;
+            .map_err(|error| io("mount tmpfs on", &dir)(std::io::Error::other(error)))?;
         let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
         mount("shm", &dir, "tmpfs", flags, Some(options.as_c_str()))
-            .map_err(|error| io("mount memory on", &dir)(error.into()))?;
+            .map_err(|error| io("mount tmpfs on", &dir)(error.into()))?;
         Ok(dir)
     }
 
-    /// Writes /etc/hostname, /etc/hosts and /etc/resolv.conf. A container in another container's network uses
-    /// that one's files.
+    /// Writes /etc/hostname, /etc/hosts and /etc/resolv.conf. A container that joins another container's
+    /// network reuses the owner's files.
     fn write_etc(
         &self,
         container: &Container,
@@ -147,8 +147,7 @@ impl Containers {
         Ok(etc_files(&dir, record))
     }
 
-    /// The mounts with the host paths of their sources, which are created or mounted if necessary, and the
-    /// descriptors that some of these paths refer to.
+    /// Resolves each mount source to a host path, creating or mounting it if necessary.
     fn mount_sources(&self, record: &Record) -> Result<Sources> {
         let (mut all, mut held) = (Vec::new(), Vec::new());
         for (number, mount) in record.mounts.iter().enumerate() {
@@ -156,7 +155,7 @@ impl Containers {
                 Source::Tmpfs { .. } => PathBuf::from("tmpfs"),
                 Source::Bind { path, create, .. } => {
                     let path = bind_source(Path::new(path), *create)?;
-                    // If the engine chose the propagation itself, it also works with the host's setting.
+                    // A propagation mode chosen by the engine works with any host mount.
                     if !mounts::holds(&path, &self.context.config.data_dir) {
                         check_propagation(mount.propagation, &path)?;
                     }
@@ -180,7 +179,7 @@ impl Containers {
         Ok((all, held))
     }
 
-    /// Removes the mounts that a start made on the host. Blocks.
+    /// Releases the host mounts created when the container started. Blocking.
     pub(super) fn release_mounts(&self, container: &Container) {
         let (mounts, ipc) = {
             let record = container.record();
@@ -194,13 +193,13 @@ impl Containers {
             if path.exists()
                 && let Err(error) = gantry_linux::mount::unmount(&path)
             {
-                tracing::debug!(container = container.id.short(), %error, "unmount shared memory");
+                tracing::debug!(container = container.id.short(), %error, "failed to unmount shared memory");
             }
         }
     }
 }
 
-/// A builder's step has the /etc/hostname of its image, as with BuildKit.
+/// Returns the /etc files to bind-mount. As in BuildKit, build steps keep the image's /etc/hostname.
 fn etc_files(dir: &Path, record: &Record) -> Vec<(&'static str, PathBuf)> {
     let mut files = vec![("/etc/resolv.conf", dir.join("resolv.conf"))];
     files.extend((!record.is_transient()).then(|| ("/etc/hostname", dir.join("hostname"))));
@@ -224,12 +223,12 @@ fn bind_source(path: &Path, create: bool) -> Result<PathBuf> {
                 path.display()
             )));
         }
-        Err(error) => return Err(io("look at bind source", path)(error)),
+        Err(error) => return Err(io("stat bind source", path)(error)),
     }
     Ok(path.to_owned())
 }
 
-/// Refuses a propagation that cannot work, because the source is on a private mount of the host.
+/// Rejects a propagation mode that the host mount containing `source` does not support.
 fn check_propagation(wanted: Propagation, source: &Path) -> Result<()> {
     if wanted.is_private() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! The exits of containers that have removed themselves, because `docker wait` may arrive a moment later.
+//! Caches the exit status of auto-removed containers, since `docker wait` may arrive just after removal.
 
 use crate::container::Container;
 use crate::request::Exit;
@@ -6,12 +6,10 @@ use gantry_model::id::ContainerId;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// How long an exit is remembered.
 const RETENTION: Duration = Duration::from_secs(60);
-/// How many exits are remembered.
 const MAX_EXITS: usize = 10_000;
 
-/// The last exits, the newest last.
+/// Recent exits, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Exits(VecDeque<ExitRecord>);
 
@@ -24,7 +22,7 @@ struct ExitRecord {
 }
 
 impl Exits {
-    /// Remembers an exit.
+    /// Records an exit and evicts expired entries.
     pub fn remember(&mut self, container: &Container, exit: Exit, now: Instant) {
         self.0.retain(|old| now.duration_since(old.at) < RETENTION);
         if self.0.len() >= MAX_EXITS {
@@ -33,12 +31,12 @@ impl Exits {
         self.0.push_back(ExitRecord { id: container.id.clone(), name: container.name(), exit, at: now });
     }
 
-    /// Forgets the exit of a container that somebody removed on purpose.
+    /// Discards the exit status of an explicitly removed container.
     pub fn forget(&mut self, id: &ContainerId) {
         self.0.retain(|old| old.id != *id);
     }
 
-    /// The last exit of a container by its name, its id, or a prefix of the id.
+    /// Looks up the latest exit status by container name, ID or ID prefix.
     pub fn get(&self, reference: &str, now: Instant) -> Option<Exit> {
         let reference = reference.strip_prefix('/').unwrap_or(reference);
         let mut fresh = self.0.iter().rev().filter(|old| now.duration_since(old.at) < RETENTION);

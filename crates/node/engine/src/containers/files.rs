@@ -1,5 +1,4 @@
-//! Files that a container gets in memory: secrets and configs. They are never written to a layer, a log or a
-//! disk.
+//! Injects secrets and configs into containers from a tmpfs. They are never written to a layer, log or disk.
 
 use super::Containers;
 use crate::dirs::{is_mount_point, remove_small};
@@ -10,7 +9,7 @@ use parking_lot::Mutex;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// Held while files are written or removed, so that nobody mounts or unmounts the memory beneath them.
+/// Prevents the tmpfs from being mounted or unmounted while files are written or removed.
 static FILES_LOCK: Mutex<()> = Mutex::new(());
 /// The file system type of tmpfs in statfs(2).
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
@@ -20,24 +19,24 @@ impl Containers {
         self.context.config.run_dir.join("f").join(&id.as_str()[..32])
     }
 
-    /// Secrets must not be written to a disk. If the run folder is not in memory, this mounts a tmpfs for
-    /// them. It also does so where the run folder forbids execution (as Debian's /run), because configs and the steps
-    /// of builds may be scripts.
+    /// Mounts a tmpfs for injected files if the run directory is disk-backed, so that secrets never reach a
+    /// disk. Also does so if it is `noexec` (like Debian's /run), because configs and build steps may be
+    /// scripts.
     fn keep_files_in_memory(&self) -> Result<()> {
         use rustix::mount::{MountFlags, mount};
         let dir = self.context.config.run_dir.join("f");
-        let kind = rustix::fs::statfs(&dir).map_err(|error| io("look at", &dir)(error.into()))?.f_type;
-        let flags = rustix::fs::statvfs(&dir).map_err(|error| io("look at", &dir)(error.into()))?.f_flag;
+        let kind = rustix::fs::statfs(&dir).map_err(|error| io("stat", &dir)(error.into()))?.f_type;
+        let flags = rustix::fs::statvfs(&dir).map_err(|error| io("stat", &dir)(error.into()))?.f_flag;
         let in_use = || std::fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_some());
         if kind == TMPFS_MAGIC && (!flags.contains(rustix::fs::StatVfsMountFlags::NOEXEC) || in_use()) {
             return Ok(());
         }
         let flags = MountFlags::NOSUID | MountFlags::NODEV;
         mount("gantry-files", &dir, "tmpfs", flags, Some(c"mode=0700,size=256m"))
-            .map_err(|error| io("mount memory on", &dir)(error.into()))
+            .map_err(|error| io("mount tmpfs on", &dir)(error.into()))
     }
 
-    /// Removes a container's files in memory. The tmpfs is unmounted with the last of them.
+    /// Removes a container's injected files and unmounts the tmpfs once it is empty.
     pub(crate) fn remove_files(&self, id: &ContainerId) -> Result<()> {
         self.remove_files_dir(&self.files_dir(id))
     }
@@ -51,13 +50,14 @@ impl Containers {
         remove_small(dir)?;
         let empty = std::fs::read_dir(&parent).is_ok_and(|mut entries| entries.next().is_none());
         if empty && is_mount_point(&parent) {
-            // It may be in use again by now. Then it stays until the next removal.
+            // If the tmpfs is busy again, the next removal retries.
             let _ = rustix::mount::unmount(&parent, rustix::mount::UnmountFlags::empty());
         }
         Ok(())
     }
 
-    /// Writes files to the container's folder in memory. They are bound into the container when it starts.
+    /// Writes injected files to the container's tmpfs directory. They are bind-mounted when the container
+    /// starts.
     pub(super) fn write_files(
         &self,
         id: &ContainerId,
@@ -69,7 +69,7 @@ impl Containers {
         let dir = self.files_dir(id);
         let _alone = FILES_LOCK.lock();
         self.keep_files_in_memory()?;
-        std::fs::DirBuilder::new().mode(0o700).create(&dir).map_err(io("create folder", &dir))?;
+        std::fs::DirBuilder::new().mode(0o700).create(&dir).map_err(io("create directory", &dir))?;
         let mut written = Vec::new();
         for (number, file) in files.into_iter().enumerate() {
             if !file.path.starts_with('/') {
@@ -96,7 +96,7 @@ impl Containers {
 }
 
 fn write_dir(path: &Path, wanted: &InjectedFile) -> Result<()> {
-    std::fs::create_dir(path).map_err(io("create folder", path))?;
+    std::fs::create_dir(path).map_err(io("create directory", path))?;
     std::os::unix::fs::chown(path, Some(wanted.uid), Some(wanted.gid)).map_err(io("set owner of", path))?;
     let mode = std::os::unix::fs::PermissionsExt::from_mode(wanted.mode & 0o7777);
     std::fs::set_permissions(path, mode).map_err(io("set mode of", path))

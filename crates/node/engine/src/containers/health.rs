@@ -1,5 +1,4 @@
-//! Health checks: a command that runs in the container periodically, and the status that follows from its
-//! exit codes.
+//! Runs periodic health checks and derives the health status from their exit codes.
 
 use super::Containers;
 use crate::container::Container;
@@ -12,12 +11,12 @@ use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many results are kept.
+/// Maximum number of results in the health log.
 const MAX_RESULTS: usize = 5;
-/// How many bytes of output are kept for each check.
+/// Maximum output stored per check.
 const MAX_OUTPUT_BYTES: usize = 4096;
 
-/// A health check with its default times filled in.
+/// A health check with defaults applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Check {
     command: Vec<String>,
@@ -29,7 +28,7 @@ struct Check {
 }
 
 impl Check {
-    /// `None` if there is nothing to check.
+    /// Returns `None` if the check is disabled or has no command.
     fn new(check: &HealthCheck, shell: Option<&[String]>) -> Option<Check> {
         let command = match check.test.as_ref()? {
             HealthTest::Exec(words) if !words.is_empty() => words.clone(),
@@ -51,10 +50,10 @@ impl Check {
         })
     }
 
-    /// The pause before the next check.
+    /// Returns the delay before the next check.
     fn pause(&self, health: &Health, since_start: Duration) -> Duration {
         if health.status == HealthStatus::Starting && since_start < self.start_period {
-            // The first check that counts must run when the start period ends.
+            // Run a check as soon as the start period ends and failures begin to count.
             self.start_interval.min(self.start_period - since_start)
         } else {
             self.interval
@@ -62,7 +61,7 @@ impl Check {
     }
 }
 
-/// The status after one more result.
+/// Returns the health state updated with a new result.
 fn apply_result(
     check_retries: u32,
     start_period_over: bool,
@@ -86,7 +85,7 @@ fn apply_result(
 }
 
 impl Containers {
-    /// Starts to check a container's health, until its run is over.
+    /// Spawns a task that runs health checks until the run ends.
     pub(crate) fn start_health(&self, container: &Arc<Container>, run: &Run) {
         let check = {
             let mut record = container.record();
@@ -94,7 +93,7 @@ impl Containers {
             let check =
                 record.spec.program.health.as_ref().and_then(|config| Check::new(config, shell.as_deref()));
             match &check {
-                // A container that was found again keeps its status.
+                // A container recovered after an engine restart keeps its status.
                 Some(_) => drop(record.state.health.get_or_insert_default()),
                 None => record.state.health = None,
             }
@@ -122,7 +121,7 @@ impl Containers {
                 continue;
             }
             let result = self.check_once(container, check).await;
-            // The result of a check that was frozen together with its container does not count.
+            // Discard the result if the container was paused during the check.
             if container.status() == gantry_model::container::ContainerStatus::Running {
                 self.record_health(container, check, result);
             }
@@ -143,7 +142,7 @@ impl Containers {
         if old != new {
             self.index.save_soon(container);
             self.index.event(container, &format!("health_status: {}", new.as_str()), &[]);
-            // This wakes everyone who waits for a healthy container.
+            // Wake tasks that are waiting for the container to become healthy.
             container.life.send_modify(|_| {});
         }
     }
@@ -163,7 +162,7 @@ impl Containers {
         HealthResult { start, end: Timestamp::now(), exit_code, output }
     }
 
-    /// Runs one check. Returns its exit code, or `None` if it took too long.
+    /// Runs one check. Returns its exit code, or `None` on timeout.
     async fn run_check(
         &self,
         container: &Arc<Container>,
@@ -181,7 +180,7 @@ impl Containers {
             let attachment = self.processes.start(&exec, ExecStart::Attached { console_size: None }).await?;
             if let Some(mut attachment) = attachment {
                 while let Some(frame) = attachment.output.next().await {
-                    // The rest of the output is read and dropped, so that the command is not blocked.
+                    // Keep draining excess output so that the command does not block.
                     if output.len() <= MAX_OUTPUT_BYTES {
                         output.extend_from_slice(&frame?.bytes);
                     }
@@ -197,7 +196,7 @@ impl Containers {
     }
 }
 
-/// The stored output of a check: why it did not end by itself, and what it printed before.
+/// Formats a health log entry from the error or timeout, if any, and the truncated output.
 fn report(problem: Option<String>, output: &[u8]) -> String {
     let (kept, more) =
         if output.len() > MAX_OUTPUT_BYTES { (&output[..MAX_OUTPUT_BYTES], "...") } else { (output, "") };

@@ -1,8 +1,8 @@
-//! Converts an image's configuration for containers, and back for images that are made from containers.
+//! Converts between image configurations and container process configurations.
 //!
-//! Many tools make images, and nobody notices a mistake in their configuration until it runs. So settings
-//! that no container can have are left out, as in Docker: the user cannot fix them, and the program may not
-//! need them. The user's own settings are checked and refused elsewhere.
+//! Images come from many tools, and configuration errors go unnoticed until run time. As in Docker, invalid
+//! image settings are dropped: the user cannot fix them, and the application may not need them. User-supplied
+//! settings are validated elsewhere.
 
 use gantry_images::oci::{Healthcheck, RunConfig};
 use gantry_model::container::{Empty, HealthCheck, HealthTest, Port, ProcessConfig, StopTimeout, clean_path};
@@ -10,11 +10,10 @@ use gantry_model::overlay::Transport;
 use std::path::Path;
 use std::time::Duration;
 
-/// The shortest possible time of a health check. Anything shorter is a number of seconds in a field for
-/// nanoseconds.
+/// Minimum health check duration in nanoseconds. Smaller values are seconds written to the field by mistake.
 const MIN_HEALTH_DURATION: i64 = 1_000_000;
 
-/// Reads an image's configuration.
+/// Converts an image configuration to a process configuration, dropping invalid settings.
 pub fn program(image: Option<&RunConfig>) -> ProcessConfig {
     let Some(image) = image else { return ProcessConfig::default() };
     let path = |path: &str| clean_path(path).to_string_lossy().into_owned();
@@ -44,7 +43,7 @@ pub fn program(image: Option<&RunConfig>) -> ProcessConfig {
     }
 }
 
-/// Parses a key of `ExposedPorts`: `80`, `80/udp` or `8000-8010`. Of `8080:80`, only the container's port counts.
+/// Parses an `ExposedPorts` key: `80`, `80/udp` or `8000-8010`. The host port in `8080:80` is ignored.
 fn exposed_ports(text: &str) -> Option<impl Iterator<Item = Port> + use<>> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, ""));
     let protocol = Transport::parse(protocol)?;
@@ -77,7 +76,7 @@ fn health(check: &Healthcheck) -> Option<HealthCheck> {
     })
 }
 
-/// Converts a container's program to an image configuration.
+/// Converts a container's process configuration to an image configuration.
 pub fn run_config(program: &ProcessConfig) -> RunConfig {
     fn some<T>(list: T, is_empty: impl FnOnce(&T) -> bool) -> Option<T> {
         (!is_empty(&list)).then_some(list)

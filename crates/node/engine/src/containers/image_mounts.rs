@@ -1,8 +1,8 @@
-//! Images that a container mounts read-only (`--mount type=image`).
+//! Read-only image mounts (`--mount type=image`).
 //!
-//! The image store protects the layers from the container's creation to its removal. For each run, they are
-//! mounted in the container's folder, and bound into the container from there. The mount is removed at the
-//! end of the run.
+//! The image store pins the layers for the container's lifetime. On each start they are mounted in the
+//! container directory and bind-mounted into the container from there. They are unmounted when the container
+//! exits.
 
 use super::{Containers, image_error};
 use crate::container::Container;
@@ -19,12 +19,11 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Folder for these mounts in the container's folder.
+/// Subdirectory of the container directory that holds image mounts.
 const DIR: &str = "images";
 
 impl Containers {
-    /// Finds the images that the mounts name, and protects their layers for the container. Its root must
-    /// already exist.
+    /// Resolves the mounted images and pins their layers. The container's rootfs must already exist.
     pub(crate) async fn hold_images(
         &self,
         container: &ContainerId,
@@ -33,11 +32,11 @@ impl Containers {
         for mount in mounts {
             let Source::Image { name, id, .. } = &mut mount.source else { continue };
             let (images, container) = (Arc::clone(&self.context.images), container.clone());
-            // A mount from another container (`--volumes-from`) already has its image id.
+            // Mounts inherited through `--volumes-from` already have an image ID.
             let wanted = id.map_or_else(|| name.clone(), |id| id.to_string());
-            let found = blocking("protecting an image", move || {
+            let found = blocking("pinning an image", move || {
                 let image = images.resolve(&wanted).map_err(|error| match error.kind() {
-                    // After "not found", clients would pull the container's own image.
+                    // Avoid "not found", which would make the client pull the container's own image.
                     ErrorKind::NotFound => {
                         parameter(format!("no such image to mount: {wanted}; pull it first"))
                     }
@@ -51,7 +50,7 @@ impl Containers {
         Ok(())
     }
 
-    /// Mounts the files of an image read-only, without attaching the mount.
+    /// Creates a detached read-only mount of an image.
     pub(crate) fn mount_image(&self, container: &ContainerId, id: &ImageId) -> Result<DetachedMount> {
         let failed =
             |whole: String| io("mount image", Path::new(&id.to_string()))(std::io::Error::other(whole));
@@ -64,8 +63,8 @@ impl Containers {
         mount.map_err(|error| failed(crate::error::whole(&error)))
     }
 
-    /// Mounts an image for a run, as the source of mount `number`. For a part of the image, the path refers
-    /// to a descriptor, because the part is resolved beneath the image.
+    /// Mounts an image as the source of mount `number`. A subpath is resolved beneath the image root and
+    /// returned as a /proc path, along with the file descriptor that backs it.
     pub(crate) fn image_source(
         &self,
         record: &Record,
@@ -74,8 +73,8 @@ impl Containers {
         subpath: &str,
     ) -> Result<(PathBuf, Option<OwnedFd>)> {
         let path = self.context.container_dir(&record.id).join(DIR).join(number.to_string());
-        std::fs::create_dir_all(&path).map_err(io("create folder", &path))?;
-        // A mount may be left over from a run whose end nobody saw.
+        std::fs::create_dir_all(&path).map_err(io("create directory", &path))?;
+        // A stale mount may remain if the previous exit was not observed.
         unmount(&path);
         let place = std::fs::File::open(&path).map_err(io("open", &path))?;
         let mount = self.mount_image(&record.id, id)?.attach(place.as_fd());
@@ -86,14 +85,14 @@ impl Containers {
             return Ok((path, None));
         }
         let root = Root::open(&path)?;
-        // Unlike a volume, an image is the root for its own links.
+        // Unlike in volumes, symlinks resolve relative to the image root.
         let within = root.open_path(subpath, Links::Follow);
         let fd = within.or_else(|_| crate::rootfs::open_subpath(&root, subpath, format!("image {id}")))?;
         let named = format!("/proc/{}/fd/{}", std::process::id(), fd.as_raw_fd());
         Ok((named.into(), Some(fd)))
     }
 
-    /// Removes the mounts of a run.
+    /// Unmounts a container's image mounts.
     pub(crate) fn release_images(&self, container: &Container) {
         let dir = self.context.container_dir(&container.id).join(DIR);
         for entry in std::fs::read_dir(&dir).into_iter().flatten().flatten() {
@@ -105,7 +104,7 @@ impl Containers {
 fn unmount(path: &Path) {
     while crate::dirs::is_mount_point(path) {
         if let Err(error) = gantry_linux::mount::unmount(path) {
-            tracing::warn!(path = %path.display(), %error, "unmount an image");
+            tracing::warn!(path = %path.display(), %error, "failed to unmount image");
             return;
         }
     }

@@ -1,4 +1,4 @@
-//! Importing a container that another engine has made: it keeps its id, its past, its files and its log.
+//! Imports a container from another engine, preserving its ID, state, files and log.
 
 mod layer;
 
@@ -16,16 +16,20 @@ use std::io::{BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Writes the log of a container so far, in Docker's format `json-file`. May block.
+/// Callback that writes a container's existing log in Docker's `json-file` format. May block.
 pub type Log = Box<dyn FnOnce(&mut dyn Write) -> std::io::Result<()> + Send>;
 
 impl Containers {
-    /// Whether there is a log driver of this name.
+    /// Returns whether `name` is a built-in log driver.
     pub fn has_log_driver(name: &str) -> bool {
         log_driver::log_drivers().contains(&name)
     }
 
-    /// Refuses what [`Containers::import`] would refuse, as far as that does not depend on other objects.
+    /// Runs the checks of [`Containers::import`] that do not depend on other objects.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spec, runtime, log configuration or network settings are invalid.
     pub fn check_import(request: &ImportRequest, config: &EngineConfig) -> Result<()> {
         let spec = &request.spec;
         endpoints::check_shared(spec)?;
@@ -39,8 +43,13 @@ impl Containers {
         memberships(&spec.network, &request.networks, &spec.mac_address, |_| None).map(drop)
     }
 
-    /// Makes a container that does not run. Its image, volumes and networks must exist, and the containers that it names. It is
-    /// durable when this returns.
+    /// Imports a stopped container and persists it before returning. Its image, volumes, networks and
+    /// referenced containers must already exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request is invalid, the ID or name is in use, a dependency is missing, or the writable
+    /// layer, log or record cannot be written.
     pub async fn import(&self, request: ImportRequest, log: Log) -> Result<CreateResult> {
         let this = self.clone();
         let whole = gantry_task::spawn(async move { this.import_whole(request, log).await });
@@ -66,7 +75,8 @@ impl Containers {
         Ok(CreateResult { id, warnings })
     }
 
-    /// The record of such a container. Its specification was merged with its image's long ago.
+    /// Builds the record of an imported container. The source engine already merged the image configuration
+    /// into the spec.
     fn imported(&self, request: ImportRequest, warnings: &mut Vec<String>) -> Result<Record> {
         let mut spec = request.spec;
         self.complete(&mut spec, warnings)?;
@@ -94,7 +104,7 @@ impl Containers {
     }
 }
 
-/// Gives the mounts the volumes that they had. These exist, and have their content.
+/// Points the mounts at their original volumes, which already exist and are populated.
 fn name_volumes(mounts: &mut [ContainerMount], had: &BTreeMap<String, String>) {
     for mount in mounts {
         let known = had
@@ -110,7 +120,7 @@ fn name_volumes(mounts: &mut [ContainerMount], had: &BTreeMap<String, String>) {
     }
 }
 
-/// Blocks.
+/// Writes the imported log to `path`. Blocking.
 fn write_log(path: &Path, log: Log) -> Result<()> {
     let write = || {
         let file = std::fs::File::options().write(true).create_new(true).mode(0o640).open(path)?;

@@ -1,11 +1,11 @@
-//! A layer between the image and the container's own changes. It contains the mount points that every
-//! container needs, and `/.dockerenv`. The step of a build gets less, because it may read and write the
-//! image's own `/etc/hostname` and `/etc/mtab`.
+//! The init layer, which sits between the image and the writable layer. It contains `/.dockerenv` and the
+//! mount points that every container needs. Build steps get a smaller layer so that they can read and write
+//! the image's `/etc/hostname` and `/etc/mtab`.
 //!
-//! The image may have anything at these paths. If `/etc/resolv.conf` is a link into `/run`, a file that is
-//! mounted on it would end up at the link's target, and disappear as soon as something is mounted on `/run`.
-//! The layer hides the link. It also keeps these files out of the container's list of changes. Only an `/etc`
-//! that is itself a link stays as it is, because a folder in its place would hide the image's own files.
+//! The layer masks whatever the image has at these paths. For example, if `/etc/resolv.conf` were a symlink
+//! into `/run`, a bind mount would land on the target and be hidden by any later mount on `/run`. The layer
+//! also keeps these files out of `docker diff`. If `/etc` itself is a symlink, it is left alone, because a
+//! directory would hide the image's files.
 
 use crate::error::{Result, io};
 use std::fs::{self, File, Permissions};
@@ -16,16 +16,16 @@ const DIRS: [&str; 6] = ["dev", "dev/pts", "dev/shm", "proc", "sys", "etc"];
 const FILES: [&str; 3] = ["dev/console", "etc/hosts", "etc/resolv.conf"];
 const CONTAINER_FILES: [&str; 2] = [".dockerenv", "etc/hostname"];
 
-/// What runs on the layer.
+/// The kind of workload that uses an init layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LayerKind {
     Container,
-    /// A transient process.
+    /// A transient process, such as a build step.
     Step,
 }
 
-/// Returns the layer for an image with these layers, and creates it if necessary. overlayfs shows the
-/// attributes of the topmost `/etc`, so there is one layer for each combination of attributes.
+/// Returns the init layer for the given image layers, creating it if necessary. overlayfs exposes the mode
+/// and owner of the topmost `/etc`, so each combination gets its own layer.
 pub(crate) fn layer(dir: &Path, image: &[PathBuf], user: LayerKind) -> Result<PathBuf> {
     let etc = image.iter().find_map(|layer| layer.join("etc").symlink_metadata().ok());
     if etc.as_ref().is_some_and(fs::Metadata::is_symlink) {
@@ -41,7 +41,7 @@ pub(crate) fn layer(dir: &Path, image: &[PathBuf], user: LayerKind) -> Result<Pa
     })
 }
 
-/// Returns the layer with this name. `finish` adapts a new one.
+/// Returns the named layer, creating it if necessary. `finish` customizes a newly created layer.
 fn get_or_create(
     dir: &Path,
     name: &str,
@@ -52,13 +52,12 @@ fn get_or_create(
     if layer.exists() {
         return Ok(layer);
     }
-    // The layer appears in one step, because another container may be created at the same time, and this
-    // process may die at any point.
+    // Publish the layer with an atomic rename to be safe against concurrent creation and crashes.
     let half = dir.join(format!("half-{}", crate::context::random_id()?));
-    make(&half, user).and_then(|()| finish(&half)).map_err(io("make", &half))?;
+    make(&half, user).and_then(|()| finish(&half)).map_err(io("create", &half))?;
     match fs::rename(&half, &layer) {
         Err(_) if layer.exists() => fs::remove_dir_all(&half).map_err(io("remove", &half))?,
-        other => other.map_err(io("make", &layer))?,
+        other => other.map_err(io("create", &layer))?,
     }
     Ok(layer)
 }
@@ -78,7 +77,7 @@ fn make(layer: &Path, user: LayerKind) -> std::io::Result<()> {
     symlink("/proc/mounts", layer.join("etc/mtab"))
 }
 
-/// Removes unfinished layers of a killed engine.
+/// Removes incomplete layers left by a crash.
 pub(crate) fn sweep(dir: &Path) -> Result<()> {
     for entry in fs::read_dir(dir).map_err(io("read", dir))?.flatten() {
         if entry.file_name().to_string_lossy().starts_with("half-") {

@@ -1,4 +1,4 @@
-//! The things that a new container names must be its maker's (see [`crate::label_guard`]).
+//! Checks that objects referenced by a new container belong to its creator (see [`crate::label_guard`]).
 
 use super::Containers;
 use crate::error::{Conflict, Result, rejected};
@@ -6,7 +6,7 @@ use crate::label_guard::{LABEL_SAME, check, check_image};
 use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
 
 impl Containers {
-    /// Checks the containers and the mounted images that a new container names, and puts their ids in.
+    /// Checks ownership of referenced containers and mounted images, and resolves them to IDs.
     pub(super) fn check_label_guard(&self, spec: &mut Spec) -> Result<()> {
         let own = &spec.program.labels;
         if !own.contains_key(LABEL_SAME) {
@@ -23,13 +23,13 @@ impl Containers {
             let other = self.named_in_request(name)?;
             let record = other.record();
             check("container", &record.name, &record.spec.program.labels, own)?;
-            // It may have parts of the host.
+            // An administrator's container may have access to the host.
             if !record.spec.program.labels.contains_key(LABEL_SAME) {
                 return Err(Conflict::Administrators(record.name.clone()).into());
             }
             *name = other.id.to_string();
         }
-        // A link to a name without a container is refused later, if it matters.
+        // Links to nonexistent containers are rejected later where necessary.
         for link in &spec.links {
             if let Ok(other) = self.index.find(&link.container) {
                 check("container", &link.container, &other.record().spec.program.labels, own)?;

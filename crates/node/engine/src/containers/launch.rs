@@ -1,8 +1,8 @@
-//! Starting a container's process: network, files, mounts, configuration and monitor, in this order. If a
-//! step fails, the earlier ones are undone.
+//! Starts a container's process by setting up the network, files, mounts, OCI configuration and monitor, in
+//! that order. A failure rolls back the earlier steps.
 //!
-//! If a process dies half way, the rest is found again. The monitor undoes a create that gets no start order,
-//! and the engine reads the process id and the exit status from the run folder when it opens.
+//! A crash during startup is recoverable. The monitor deletes a created container that never receives the
+//! start command, and a restarted engine reads the PID and exit status from the run directory.
 
 use super::Containers;
 use super::network::Network;
@@ -25,27 +25,27 @@ use jiff::Timestamp;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The namespaces that are made before the process.
+/// Namespaces created before the process starts.
 struct Namespaces {
     network: Network,
     users: Option<UserNs>,
 }
 
-/// A start whose files are written.
+/// A launch whose files have been written.
 struct PreparedLaunch {
     dir: PathBuf,
     monitor: MonitorConfig,
-    /// Contains descriptors that paths of mount sources refer to. It must live until the mounts exist.
+    /// Holds the file descriptors behind mount source paths. Must stay alive until the mounts exist.
     around: Environment,
-    /// It must live until the process is in it.
+    /// Keeps the user namespace alive until the process has joined it.
     _users: Option<UserNs>,
 }
 
 impl Containers {
-    /// Starts the process of a container that does not run. The caller must hold the operation lock.
+    /// Starts a stopped container's process. The caller must hold the operation lock.
     pub(super) fn launch<'a>(&'a self, container: &'a Arc<Container>) -> BoxFuture<'a, Result<LaunchedRun>> {
         Box::pin(async move {
-            // This may wait for a receiver, which must not hold up other starts.
+            // Connecting to the log endpoint may be slow, so do it before taking a start slot.
             let queue = self.processes.begin_forwarding(container).await?;
             self.context.starts.take(self.launch_now(container, queue)).await
         })
@@ -62,20 +62,19 @@ impl Containers {
         };
         if launched.is_err() {
             self.after_run(container).await;
-            // After a failed start, the monitor's exit status must not count as the end of a run.
+            // The exit status of a failed start must not be mistaken for a container exit.
             if let Err(error) = remove_small(&self.context.run_dir(&container.id)) {
                 tracing::warn!(
                     container = container.id.short(),
                     error = error.full_message(),
-                    "remove run folder"
+                    "failed to remove run directory"
                 );
             }
         }
         launched
     }
 
-    /// Removes everything that a run has besides its process: network, mounts of volumes and images, shared
-    /// memory.
+    /// Releases the resources of a run: network, volume and image mounts, and shared memory.
     pub(super) async fn after_run(&self, container: &Arc<Container>) {
         self.context.claims.release(&container.id);
         self.processes.forwarders.end(container.id.as_str());
@@ -92,14 +91,14 @@ impl Containers {
             this.release_mounts(&ended);
             Ok(())
         });
-        // This fails only if the program ends. The next one finds the mounts.
+        // Fails only during daemon shutdown. The mounts are found again on the next start.
         let _ = done.await;
     }
 
     async fn begin(&self, container: &Arc<Container>) -> Result<(Namespaces, SpawnedMonitor)> {
         let shared_sandbox = container.record().spec.shared_sandbox.clone();
         if let Some(shared_sandbox) = &shared_sandbox {
-            // The monitor inherits the sockets, so it comes after their network.
+            // The monitor inherits the sockets, so the network must be set up first.
             let spec = container.record().spec.clone();
             self.check_users(&spec)?;
             let network = self.begin_network(container, None).await?;
@@ -113,16 +112,16 @@ impl Containers {
                 tokio::join!(self.begin_network(container, None), self.begin_monitor(container, Vec::new()));
             return Ok((Namespaces { network: network?, users: None }, spawned?));
         }
-        // The ids are claimed in the monitor's folder.
+        // The ID range claim is stored in the monitor's directory, so create that first.
         let spawned = self.begin_monitor(container, Vec::new()).await?;
         self.choose_ids(container).await?;
         let (this, record) = (self.clone(), container.record().clone());
-        let users = blocking("making a user namespace", move || this.begin_users(&record)).await?;
+        let users = blocking("creating a user namespace", move || this.begin_users(&record)).await?;
         let network = self.begin_network(container, Some(users.path())).await?;
         Ok((Namespaces { network, users: Some(users) }, spawned))
     }
 
-    /// Starts the monitor in a fresh folder, while others prepare what it needs.
+    /// Spawns the monitor in a fresh run directory, so that its startup overlaps with the remaining setup.
     async fn begin_monitor(
         &self,
         container: &Arc<Container>,
@@ -144,7 +143,8 @@ impl Containers {
         queue: Option<QueueConfig>,
     ) -> Result<LaunchedRun> {
         let (this, subject) = (self.clone(), Arc::clone(container));
-        let prepared = blocking("preparing a start", move || this.prepare(&subject, namespaces)).await?;
+        let prepared =
+            blocking("preparing to start a container", move || this.prepare(&subject, namespaces)).await?;
         let PreparedLaunch { dir, monitor, around, _users } = prepared;
         spawned.configure(&MonitorConfig { queue, ..monitor }).await?;
         let pid = match spawned.report().await? {
@@ -158,7 +158,7 @@ impl Containers {
         })
     }
 
-    /// Writes all files that the monitor reads. Blocks.
+    /// Writes all files that the monitor reads. Blocking.
     fn prepare(&self, container: &Container, namespaces: Namespaces) -> Result<PreparedLaunch> {
         let Namespaces { network, users } = namespaces;
         let dir = self.context.run_dir(&container.id);
@@ -185,7 +185,7 @@ impl Containers {
         Ok(PreparedLaunch { dir, monitor, around, _users: users })
     }
 
-    /// Claims the devices that vendors describe, and adds them to the configuration.
+    /// Claims the requested CDI devices and adds them to the OCI spec.
     fn give_devices(&self, record: &Record, dir: &Path, spec: &mut oci::Spec) -> Result<()> {
         let (requests, reserved) = (&record.spec.resources.device_requests, &record.spec.reserved_devices);
         if requests.is_empty() && reserved.is_empty() {
@@ -200,7 +200,7 @@ impl Containers {
         devices.give(&names, spec)
     }
 
-    /// The container exists. This records its process, connects waiting clients, and gives the start order.
+    /// Starts a created container after recording its PID and attaching pending clients.
     async fn send_start(
         &self,
         container: &Arc<Container>,
@@ -230,9 +230,9 @@ impl Containers {
     fn fresh_run_dir(&self, container: &Container) -> Result<PathBuf> {
         let dir = self.context.run_dir(&container.id);
         remove_small(&dir)?;
-        // External runtimes find the mounted file system in this folder.
+        // External runtimes expect the rootfs to be mounted here.
         let inner = dir.join("rootfs");
-        std::fs::create_dir_all(&inner).map_err(io("create folder", &inner))?;
+        std::fs::create_dir_all(&inner).map_err(io("create directory", &inner))?;
         Ok(dir)
     }
 
@@ -251,7 +251,7 @@ impl Containers {
                     lower: record.rootfs.lower.clone(),
                     upper: record.rootfs.upper.clone(),
                     work: record.rootfs.work.clone(),
-                    // The data of a container that is removed at its end need not reach the disk.
+                    // Auto-removed containers do not need their data synced to disk.
                     volatile: record.spec.auto_remove,
                 }),
             },
@@ -274,13 +274,13 @@ impl Containers {
         })
     }
 
-    /// Freezes all processes of a container. Returns [`Error::NotRunning`] if it has ended meanwhile.
+    /// Freezes all processes in a container. Returns [`Error::NotRunning`] if it has exited.
     pub(crate) async fn freeze(&self, container: &Container) -> Result<()> {
         self.context.need_cgroups("pause a container")?;
         self.set_frozen(container, true).await
     }
 
-    /// Thaws all processes of a container. Does nothing if it has ended meanwhile.
+    /// Thaws all processes in a container. Does nothing if it has exited.
     pub(crate) async fn thaw(&self, container: &Container) -> Result<()> {
         match self.set_frozen(container, false).await {
             Err(Error::NotRunning(_)) => Ok(()),
@@ -307,9 +307,9 @@ impl Containers {
     }
 }
 
-/// overlayfs refuses a work folder that a volatile mount has used, because its content would be unreliable
-/// after a power failure (Documentation/filesystems/overlayfs.rst). Here the machine was not restarted, so
-/// the mark can be removed.
+/// Removes the marker that a volatile mount leaves in the workdir. overlayfs rejects a marked workdir because
+/// a power failure may have corrupted it (Documentation/filesystems/overlayfs.rst). Removal is safe here
+/// because the host has not rebooted.
 fn forget_volatile(work: &Path) -> Result<()> {
     let mark = work.join("work/incompat");
     match std::fs::remove_dir_all(&mark) {
@@ -318,12 +318,12 @@ fn forget_volatile(work: &Path) -> Result<()> {
     }
 }
 
-/// If the init is mounted but the kernel reports it as missing, its dynamic loader is missing. This adds what
-/// to do about it.
+/// Adds a hint to a "not found" failure with `--init`. The init binary is mounted, so the missing file is its
+/// dynamic loader.
 fn explain_init(mut failure: Failure, around: &Environment) -> Failure {
     if around.init.is_some() && failure.exit_code == 127 {
         failure.message +=
-            " (--init needs a statically linked gantry-runtime, or an init named in the configuration)";
+            " (--init requires a statically linked gantry-runtime or a configured init binary)";
     }
     failure
 }
@@ -335,8 +335,5 @@ fn start_error(failure: Failure) -> Error {
 }
 
 fn unexpected(container: &Container, report: &Report) -> Error {
-    Error::Monitor {
-        id: container.id.short().to_owned(),
-        reason: format!("it reported {report:?} out of turn"),
-    }
+    Error::Monitor { id: container.id.short().to_owned(), reason: format!("unexpected report {report:?}") }
 }

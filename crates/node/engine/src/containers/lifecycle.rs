@@ -1,5 +1,4 @@
-//! Starting a container, and what happens when its process ends: update of the record, restart policy,
-//! removal.
+//! Container start and exit handling: record updates, restart policy and auto-removal.
 
 use super::restart::{self, RunOutcome};
 use super::{Containers, refused};
@@ -22,11 +21,11 @@ use std::time::{Duration, Instant};
 use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 
-/// Docker's exit code for a container whose end nobody saw, because the machine went down.
+/// Docker's exit code for a container whose exit was not observed because the host went down.
 pub(crate) const UNKNOWN_EXIT_CODE: i32 = 255;
 
 impl Containers {
-    /// Runs work on a container to its end, even if the client disconnects meanwhile.
+    /// Runs an operation on a container in its own task, so that a client disconnect cannot cancel it.
     pub(crate) async fn run_to_completion<T: Send + 'static>(
         &self,
         reference: &str,
@@ -36,10 +35,16 @@ impl Containers {
         let this = self.clone();
         gantry_task::spawn(async move { work.run(this, container).await })
             .await
-            .map_err(|_| Error::Cancelled("a change of a container"))?
+            .map_err(|_| Error::Cancelled("a container operation"))?
     }
 
-    /// Starts a container. Returns [`Error::Already`] if it runs.
+    /// Starts a container.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Already`] if it is running, and [`Error::Refused`] if it is paused, disabled or
+    /// marked for removal. Also fails if the container does not exist or its logging, network, mounts or
+    /// process cannot be set up.
     pub async fn start(&self, reference: &str) -> Result<()> {
         self.run_to_completion(reference, |this: Self, container: Arc<Container>| async move {
             let _operation = container.operation.lock().await;
@@ -67,7 +72,8 @@ impl Containers {
         }
         container.cancel_restart();
         if container.record().has_run {
-            // The start replaces the monitor's folder, which may be the only place that knows the last end. The writer logs errors.
+            // Starting replaces the run directory, which may hold the only copy of the last exit status. The
+            // writer logs errors.
             let _ = self.index.save(container).await;
         }
         {
@@ -114,7 +120,7 @@ impl Containers {
                 tracing::warn!(
                     container = container.id.short(),
                     error = error.full_message(),
-                    "remove after a failed start"
+                    "failed to remove container after a failed start"
                 );
             }
         } else {
@@ -122,7 +128,7 @@ impl Containers {
         }
     }
 
-    /// Records a started process, and watches it.
+    /// Records a successful start and begins watching the process.
     pub(crate) fn began(&self, container: &Arc<Container>, launched: LaunchedRun) {
         let is_first = !container.record().has_run;
         {
@@ -140,12 +146,17 @@ impl Containers {
             }
         }
         if let Err(error) = container.step(Step::Started, "start") {
-            // The operation lock should make this impossible. The process runs, whatever the record says.
-            tracing::error!(container = container.id.short(), error = error.full_message(), "record a start");
+            // Should be unreachable under the operation lock. Continue, since the process is already running.
+            tracing::error!(
+                container = container.id.short(),
+                error = error.full_message(),
+                "failed to record container start"
+            );
         }
         self.adopt(container, launched);
         self.protect_memory(container);
-        // A later start also ends a stop by the user, or counts as a restart. The monitor's folder says neither.
+        // Later starts clear the manual stop flag or change the restart count. Neither can be recovered from
+        // the run directory.
         if is_first {
             self.index.save_later(container);
         } else {
@@ -154,7 +165,7 @@ impl Containers {
         self.index.event(container, "start", &[]);
     }
 
-    /// Makes the protection count that a container's class promises.
+    /// Propagates the QoS class's memory protection to the ancestor cgroups so that it takes effect.
     fn protect_memory(&self, container: &Container) {
         if container.record().spec.class.as_ref().is_none_or(|class| class.memory_protection == 0) {
             return;
@@ -164,11 +175,15 @@ impl Containers {
         if let Err(error) =
             crate::devices::cgroup(&path).and_then(|cgroup| cgroup.pass_protection_up().map_err(failed))
         {
-            tracing::warn!(container = container.id.short(), error = error.full_message(), "protect memory");
+            tracing::warn!(
+                container = container.id.short(),
+                error = error.full_message(),
+                "failed to apply memory protection"
+            );
         }
     }
 
-    /// Makes a running process the container's present run, with its exit watcher and health checks.
+    /// Sets the container's current run and starts its exit watcher and health checks.
     pub(crate) fn adopt(&self, container: &Arc<Container>, launched: LaunchedRun) {
         let LaunchedRun { run, exit } = launched;
         container.set_run(Some(run.clone()));
@@ -182,7 +197,8 @@ impl Containers {
         self.start_health(container, &run);
     }
 
-    /// Waits for the end of a run. Each container has this future for its whole life, so the large steps are boxed.
+    /// Waits for the process to exit. Every running container holds this future, so large sub-futures are
+    /// boxed.
     async fn watch(self, container: Arc<Container>, run: Run, stream: UnixStream) {
         let told = tokio::select! {
             told = monitor::wait_exit(stream) => told,
@@ -196,20 +212,19 @@ impl Containers {
             },
         };
         let _operation = container.operation.lock().await;
-        // If this is no longer the present run, someone else has already recorded its end.
+        // If the current run has changed, the exit is already recorded.
         if container.run().is_some_and(|now| now.is(&run)) {
             Box::pin(self.ended(&container, status)).await;
         }
     }
 
-    /// Finds the exit status after the connection broke. The monitor may have written it before it was
-    /// killed, or not.
+    /// Determines the exit status after the monitor connection is lost. The monitor may have died before
+    /// writing it.
     async fn exit_of(&self, container: &Container, run: &Run) -> Option<ExitStatus> {
         if let Some(status) = read_exit(&run.dir) {
             return Some(status);
         }
-        // If the monitor still runs, it has only disconnected this client for being slow. So this subscribes
-        // again.
+        // A live monitor only disconnects slow clients, so try to resubscribe.
         let wanted = gantry_runtime::monitor::frame::Subscription::EXIT;
         if let Ok(stream) = monitor::connect(&run.dir, wanted).await
             && let Some(status) = tokio::select! {
@@ -249,12 +264,12 @@ impl Containers {
             tracing::warn!(
                 container = container.id.short(),
                 error = error.full_message(),
-                "remove what a dead monitor left"
+                "failed to clean up after a dead monitor"
             );
         }
     }
 
-    /// Removes a runtime's state of a container, and the mount that external runtimes need.
+    /// Removes the container's runtime state and the rootfs mount used by external runtimes.
     fn forget_runtime_state(&self, container: &Container) -> Result<()> {
         let runtime = container.record().spec.runtime.clone();
         let rootfs = self.context.run_dir(&container.id).join("rootfs");
@@ -263,7 +278,8 @@ impl Containers {
         crate::dirs::remove_small(&self.context.runtime_root(&runtime).join(container.id.as_str()))
     }
 
-    /// Records the end of a run, and decides what follows. The caller must hold the operation lock.
+    /// Records an exit, then applies the restart policy or auto-removal. The caller must hold the operation
+    /// lock.
     pub(crate) async fn ended(&self, container: &Arc<Container>, status: ExitStatus) {
         container.set_run(None);
         container.drop_pending();
@@ -286,12 +302,12 @@ impl Containers {
                 tracing::warn!(
                     container = container.id.short(),
                     error = error.full_message(),
-                    "remove an ended container"
+                    "failed to remove exited container"
                 );
             }
             return;
         }
-        // The monitor's folder does not say who wanted the end.
+        // The manual stop flag cannot be recovered from the run directory.
         if container.record().stopped_by_user {
             self.index.save_soon(container);
         } else {
@@ -308,8 +324,7 @@ impl Containers {
         }
     }
 
-    /// Writes the end to the record. Returns the pause before a restart, the length of the run, and whether
-    /// the container removes itself.
+    /// Stores the exit in the record. Returns the restart delay, the run duration and the auto-remove flag.
     fn record_exit(
         &self,
         container: &Container,
@@ -336,10 +351,13 @@ impl Containers {
         drop(restart);
         let step = if pause.is_some() { Step::ExitedToRestart } else { Step::Exited };
         if let Err(error) = container.step(step, "end") {
-            tracing::error!(container = container.id.short(), error = error.full_message(), "record an end");
+            tracing::error!(
+                container = container.id.short(),
+                error = error.full_message(),
+                "failed to record container exit"
+            );
         }
-        // This comes after the step. Otherwise it would look like a running container that has become
-        // unhealthy.
+        // Do this after the transition, or observers would see a running container turn unhealthy.
         if let Some(health) = &mut container.record().state.health {
             health.status = HealthStatus::Unhealthy;
         }
@@ -358,7 +376,7 @@ impl Containers {
         );
     }
 
-    /// Starts a container again after a pause, unless this is cancelled.
+    /// Schedules a cancelable restart after the delay `pause`.
     pub(crate) fn schedule_restart(&self, container: &Arc<Container>, pause: Duration) {
         if !self.context.config.restarts {
             return;
@@ -386,7 +404,7 @@ impl Containers {
             Ok(launched) => return self.began(container, launched),
             Err(error) => error,
         };
-        // A failed start counts as a run that failed at once, and the restart policy decides again.
+        // Treat a failed start as an immediate exit and reapply the restart policy.
         let code = error.exit_code().unwrap_or(128);
         let pause = {
             let mut restart = container.restart.lock();
@@ -412,9 +430,9 @@ impl Containers {
     }
 }
 
-/// An asynchronous closure over the containers and one of them. The trait names its bounds once.
+/// Trait alias for an async closure that operates on one container.
 pub(crate) trait AsyncWork<T>: Send + 'static {
-    /// Runs it.
+    /// Calls the closure.
     fn run(self, containers: Containers, container: Arc<Container>)
     -> impl Future<Output = Result<T>> + Send;
 }
@@ -433,14 +451,14 @@ where
     }
 }
 
-/// Writes the end of a run into a record.
+/// Copies an exit status into a record.
 pub(crate) fn fill_end(record: &mut Record, status: &ExitStatus, finished: Timestamp) {
     record.state.pid = 0;
     record.state.exit_code = status.exit_code;
     record.state.error = status.error.clone().unwrap_or_default();
     record.state.oom_killed = status.oom_killed;
     record.state.lease_expired = record.spec.leased && status.has_lost_lease();
-    // Only a monitor knows when the run began.
+    // An empty start time means that the status did not come from a monitor.
     record.state.is_lost = status.started_at.is_empty();
     record.state.finished_at = Some(finished);
 }

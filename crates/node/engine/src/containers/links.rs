@@ -1,5 +1,5 @@
-//! Updates links between containers on the default bridge network. [`crate::links`] computes what a linked
-//! container gets.
+//! Maintains legacy links on the default bridge network. [`crate::links`] computes their hosts entries and
+//! environment variables.
 
 use super::Containers;
 use crate::container::Container;
@@ -9,11 +9,11 @@ use gantry_model::container::{NetworkMode, Spec};
 use gantry_model::id::SandboxId;
 use std::collections::BTreeMap;
 
-/// Name of the network with these links.
+/// The only network that supports legacy links.
 const BRIDGE: &str = NetworkMode::BRIDGE;
 
 impl Containers {
-    /// Finds the containers that a new one is linked to on the default bridge network.
+    /// Resolves a new container's legacy link targets to container IDs.
     pub(crate) fn resolve_links(&self, spec: &mut Spec, warnings: &mut Vec<String>) -> Result<()> {
         if spec.links.is_empty() || !spec.network.is_bridge() {
             return Ok(());
@@ -35,13 +35,13 @@ impl Containers {
             network.spec.options.get(gantry_network::options::ICC).is_some_and(|value| value == "false")
         });
         if apart {
-            warnings.push("The default network keeps its containers apart: a link there gives names, and opens no ports".to_owned());
+            warnings.push("Inter-container communication is disabled on the default network: links resolve names but do not open ports".to_owned());
         }
         Ok(())
     }
 
-    /// The names `CONTAINER/ALIAS` that links give, by the id of the container that they lead to. Only links of containers whose
-    /// name and labels are accepted count.
+    /// Returns link names (`CONTAINER/ALIAS`) grouped by target container ID. `accepts` filters the linking
+    /// containers by name and labels.
     pub fn link_names(
         &self,
         accepts: impl Fn(&str, &BTreeMap<String, String>) -> bool,
@@ -61,14 +61,14 @@ impl Containers {
         names
     }
 
-    /// The id of the container to which a link of another one leads.
+    /// Returns the ID of the container that `parent` links to as `alias`.
     pub fn linked_as(&self, parent: &str, alias: &str) -> Option<String> {
         let parent = self.index.find(parent).ok()?;
         let record = parent.record();
         links::for_record(&record).find(|link| link.alias == alias).map(|link| link.container.clone())
     }
 
-    /// Updates the hosts files of the containers that are linked to one which has started or was renamed.
+    /// Updates /etc/hosts in all containers that link to a newly started or renamed container.
     pub(crate) fn update_linked_hosts(&self, container: &Container) {
         for parent in self.index.all().iter().filter(|parent| parent.id != container.id) {
             let record = parent.record();
@@ -84,7 +84,7 @@ impl Containers {
                 tracing::warn!(
                     container = parent.id.short(),
                     error = error.full_message(),
-                    "tell a linked container"
+                    "failed to update /etc/hosts of a linked container"
                 );
             }
         }
@@ -95,7 +95,7 @@ impl Containers {
         let (parent, alias) = reference
             .trim_start_matches('/')
             .split_once('/')
-            .ok_or_else(|| parameter(format!("{reference:?} names no link: the form is CONTAINER/ALIAS")))?;
+            .ok_or_else(|| parameter(format!("invalid link name {reference:?}: expected CONTAINER/ALIAS")))?;
         let parent = self.index.find(parent)?;
         let _operation = parent.operation.lock().await;
         {

@@ -1,8 +1,8 @@
-//! Moving a running container to another engine, with criu(8).
+//! Live migration of a running container to another engine, using criu(8).
 //!
-//! While its memory is in two places, both containers are *held*: no packet enters or leaves them, so no peer sees that there are
-//! two. The one that departs is also frozen. It goes on by itself after a time, in case nobody comes back to it. A file in the
-//! run folder says so, and the next engine goes by that.
+//! While two copies exist, both are *held*: all their network traffic is dropped so that peers never see
+//! both. The source is also frozen, and resumes automatically after a deadline in case the migration is
+//! abandoned. The hold is recorded in the run directory and survives an engine restart.
 
 use super::{Containers, refused};
 use crate::config::RuntimeKind;
@@ -32,34 +32,37 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The file of a container that is held. It is empty, or has the time at which the container goes on by itself, a space, and the name
-/// of the move.
+/// Marker file of a held container. Empty on the destination. On the source, it contains the resume deadline
+/// and the migration name, separated by a space.
 const HOLD_FILE: &str = "held";
-/// The folder with criu's images, in that of the container. It exists only during a departure or an arrival.
+/// Subdirectory of the container directory for CRIU images. Exists only during checkpoint or restore.
 const CRIU_IMAGES_DIR: &str = "move";
-/// The archive of the writable layer among them.
+/// Archive of the writable layer, stored with the CRIU images.
 const LAYER_ARCHIVE: &str = "layer.tar";
-/// The table in the container's network namespace that drops its packets.
+/// The nftables table that drops all traffic in a held container's network namespace.
 const HOLD_TABLE: &str = "gantry-held";
-/// How long `criu check` may take.
 const CRIU_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause after a container could not go on.
 const RESUME_RETRY_DELAY: Duration = Duration::from_secs(2);
-/// The port that throws datagrams away (RFC 863).
+/// Port of the Discard Protocol (RFC 863).
 const DISCARD_PORT: u16 = 9;
 
 impl Containers {
-    /// Refuses a container that can't move, or a node on which criu does not work.
+    /// Checks that a container can be live-migrated from this node.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist, uses unsupported features (such as volumes, devices or a TTY),
+    /// is being traced or is already migrating, or if disk space is insufficient or `criu check` fails.
     pub async fn check_live_migration(&self, reference: &str) -> Result<()> {
         let container = self.index.find(reference)?;
         self.check_migratable(&container)?;
         if self.is_held(&container.id) {
-            return Err(refused("move", &container, "it is moving already"));
+            return Err(refused("move", &container, "it is already being migrated"));
         }
         let status = format!("/proc/{}/status", self.get(reference)?.state.pid);
         let is_traced = |line: &str| line.strip_prefix("TracerPid:").is_some_and(|pid| pid.trim() != "0");
         if std::fs::read_to_string(status).is_ok_and(|status| status.lines().any(is_traced)) {
-            return Err(refused("move", &container, "a fault or a debugger traces it"));
+            return Err(refused("move", &container, "it is being traced by fault injection or a debugger"));
         }
         let (criu, upper) = (self.context.config.criu.clone(), container.record().rootfs.upper.clone());
         blocking("checking criu", move || {
@@ -93,32 +96,41 @@ impl Containers {
             || !spec.reserved_devices.is_empty();
         let reason = match stays {
             Some(mount) => {
-                &format!("the files of its mount at {} would stay on their node", mount.destination)
+                &format!("the files mounted at {} would stay on the source node", mount.destination)
             }
             None if shares => "it shares a namespace with its node or with other containers",
-            None if has_devices => "it has devices of its node",
-            None if spec.tty || spec.open_stdin => "it has a terminal or an open input",
+            None if has_devices => "it uses host devices",
+            None if spec.tty || spec.open_stdin => "it has a terminal or an open stdin",
             None if self.is_shifted(spec) => "it has a user namespace",
             None if runtime.is_some_and(|entry| entry.kind == RuntimeKind::External) => {
-                "it has another runtime"
+                "it uses an external runtime"
             }
             None => return Ok(()),
         };
         Err(refused("move", container, reason))
     }
 
-    /// Holds a running container for `limit` at most, and returns an archive of its memory and its files. After an error it
-    /// runs on. `name` tells this move from others.
+    /// Checkpoints a running container and returns an archive of its memory and files. The container stays
+    /// held for at most `limit`. `name` identifies the migration.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container is not running, cannot be migrated or is already held, or if the checkpoint
+    /// fails, times out or lacks disk space. The container resumes after a failed checkpoint.
     pub async fn depart(&self, reference: &str, name: String, limit: Duration) -> Result<File> {
         self.run_to_completion(reference, move |this: Self, container: Arc<Container>| async move {
             this.check_migratable(&container)?;
             let _operation = container.operation.lock().await;
             if container.status() != ContainerStatus::Running || this.is_held(&container.id) {
-                return Err(refused("move", &container, "it is paused, has ended, or is moving already"));
+                return Err(refused(
+                    "move",
+                    &container,
+                    "it is paused, has exited, or is already being migrated",
+                ));
             }
             let departed = this.depart_locked(&container, &name, limit).await;
             if departed.is_err() {
-                // If this fails too, it is tried again when the time is over.
+                // If resuming also fails, it is retried at the deadline.
                 drop(this.resume_locked(&container).await);
             }
             departed
@@ -137,7 +149,7 @@ impl Containers {
         container.step(Step::Paused, "move")?;
         self.index.event(container, "pause", &[]);
         let this = self.clone();
-        blocking("writing a container's memory", move || {
+        blocking("checkpointing a container", move || {
             let images = this.fresh_images(&record)?;
             let archive = this.dump(&record, &images, limit);
             this.context.discard(&images).and(archive)
@@ -145,7 +157,7 @@ impl Containers {
         .await
     }
 
-    /// Blocks.
+    /// Checkpoints the container and archives the CRIU images with the writable layer. Blocking.
     fn dump(&self, record: &Record, images: &Path, limit: Duration) -> Result<File> {
         let deadline = Instant::now() + limit;
         check_disk_space(&record.rootfs.upper)?;
@@ -159,14 +171,14 @@ impl Containers {
             .arg(images);
         command.args(["--leave-running", "--tcp-established", "--file-locks", record.id.as_str()]);
         command.stdin(self.lock_held(&record.id)?);
-        // The log that it names goes with the images.
+        // The message refers to a log file that is deleted along with the images.
         let without_log =
             |reason: String| reason.rsplit_once(" (see ").map_or(&*reason, |(reason, _)| reason).to_owned();
         run(command, limit).map_err(|error| Conflict::Checkpoint { said: without_log(error.to_string()) })?;
         let layer = images.join(LAYER_ARCHIVE);
         let file = File::create_new(&layer).map_err(io("create", &layer))?;
         write_archive(&record.rootfs.upper, DeadlineWriter { file: &file, deadline }, Whiteouts::Overlay)?;
-        // It has no name, so it is gone with its reader.
+        // An anonymous file is deleted automatically when the reader closes it.
         let flags = rustix::fs::OFlags::TMPFILE | rustix::fs::OFlags::RDWR | rustix::fs::OFlags::CLOEXEC;
         let archive = rustix::fs::open(images, flags, rustix::fs::Mode::RUSR).map_err(std::io::Error::from);
         let mut archive = File::from(archive.map_err(io("create a file in", images))?);
@@ -175,8 +187,13 @@ impl Containers {
         Ok(archive)
     }
 
-    /// Starts a container that has never run from the archive of [`Containers::depart`]. It is held until
-    /// [`Containers::resume`].
+    /// Restores an archive from [`Containers::depart`] into a newly created container, which stays held until
+    /// [`Containers::resume`] is called.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist, cannot be migrated or has already run, or if the archive cannot
+    /// be extracted or restored.
     pub async fn arrive(&self, reference: &str, archive: impl Read + Send + 'static) -> Result<()> {
         let archive = parking_lot::Mutex::new(archive);
         self.run_to_completion(reference, move |this: Self, container: Arc<Container>| async move {
@@ -187,7 +204,7 @@ impl Containers {
                 return Err(refused("move into", &container, "it has run before"));
             }
             let (unpacker, images) = (this.clone(), this.images_of(&record));
-            let unpacked = blocking("reading a container's memory", move || {
+            let unpacked = blocking("extracting a checkpoint", move || {
                 let images = unpacker.fresh_images(&record)?;
                 let archive = archive.into_inner();
                 read_archive(archive, &images, Whiteouts::Literal)?;
@@ -204,13 +221,13 @@ impl Containers {
         .await
     }
 
-    /// Changes the start of a container that arrives: its process is restored, and it is held. Blocks.
+    /// If a checkpoint is present, configures the monitor to restore it and holds the container. Blocking.
     pub(super) fn prepare_arrival(&self, record: &Record, monitor: &mut MonitorConfig) -> Result<()> {
         let images = self.images_of(record);
         if record.has_run || !images.exists() {
             return Ok(());
         }
-        // Only the command line of the runtime can restore.
+        // Restore is only available through the runtime's CLI.
         let (path, root) =
             (self.context.config.monitor.clone(), self.context.runtime_root(&record.spec.runtime));
         monitor.runtime = RuntimeChoice::External { path, root, systemd_cgroup: false };
@@ -218,12 +235,18 @@ impl Containers {
         self.hold(record, "")
     }
 
-    /// Whether a container is held by a move.
+    /// Returns whether a live migration is holding the container.
     pub fn is_held(&self, id: &ContainerId) -> bool {
         self.held_file(id).exists()
     }
 
-    /// Lets a container go on if it has arrived (`None`), or if the move of this name holds it. Another move may be about to finish.
+    /// Resumes a held container. Pass `None` on the destination and the migration name on the source. Does
+    /// nothing if a different migration holds the container, since that one may be about to finish.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist, CRIU is still running, or the container cannot be reconnected
+    /// or thawed.
     pub async fn resume(&self, reference: &str, name: Option<String>) -> Result<()> {
         self.run_to_completion(reference, move |this: Self, container: Arc<Container>| async move {
             let _operation = container.operation.lock().await;
@@ -241,8 +264,8 @@ impl Containers {
         }
         let _criu_has_ended = self.lock_held(&container.id)?;
         let (this, record) = (self.clone(), container.record().clone());
-        blocking("letting a container go on", move || {
-            // An engine that died may have left it.
+        blocking("resuming a container", move || {
+            // An engine crash may have left CRIU images behind.
             this.context.discard(&this.images_of(&record))?;
             inside(&record, || reconnect(&record))
         })
@@ -257,19 +280,19 @@ impl Containers {
         std::fs::remove_file(&held).map_err(io("remove", &held))
     }
 
-    /// When a container that has departed goes on by itself.
+    /// Returns the time at which a checkpointed container resumes automatically.
     pub(super) fn frozen_until(&self, container: &Container) -> Option<Timestamp> {
         self.departure(container).map(|(until, _)| until)
     }
 
-    /// The same, with the name of the move.
+    /// Reads the resume deadline and the migration name from the hold file.
     fn departure(&self, container: &Container) -> Option<(Timestamp, String)> {
         let note = std::fs::read_to_string(self.held_file(&container.id)).ok()?;
         let (until, name) = note.split_once(' ')?;
         Some((until.parse().ok()?, name.to_owned()))
     }
 
-    /// Lets such a container go on when its time is over.
+    /// Spawns a task that resumes a checkpointed container at its deadline.
     pub(super) fn resume_in_time(&self, container: &Arc<Container>) {
         let Some(until) = self.frozen_until(container) else { return };
         let (this, container) = (self.clone(), Arc::clone(container));
@@ -277,12 +300,16 @@ impl Containers {
         gantry_task::spawn(async move {
             while this.context.closing.run_until_cancelled(tokio::time::sleep(left)).await.is_some() {
                 let _operation = container.operation.lock().await;
-                // Another time belongs to a later move.
+                // A different deadline belongs to a later migration.
                 if this.frozen_until(&container) != Some(until) {
                     return;
                 }
                 let Err(error) = this.resume_locked(&container).await else { return };
-                tracing::warn!(container = container.id.short(), error = error.full_message(), "end a move");
+                tracing::warn!(
+                    container = container.id.short(),
+                    error = error.full_message(),
+                    "failed to resume container"
+                );
                 left = RESUME_RETRY_DELAY;
             }
         });
@@ -292,8 +319,9 @@ impl Containers {
         self.context.run_dir(id).join(HOLD_FILE)
     }
 
-    /// That file, locked. criu has it as its input, and so keeps the lock until it ends, even if the engine does first. It
-    /// freezes the container once more at its end, and is never killed, because that could damage the processes.
+    /// Opens and locks the hold file. CRIU inherits it as stdin and keeps the lock until it exits, even if
+    /// the engine dies first. This matters because CRIU refreezes the container on exit, and killing CRIU
+    /// could corrupt the processes.
     fn lock_held(&self, id: &ContainerId) -> Result<File> {
         let path = self.held_file(id);
         let file = File::open(&path).map_err(io("open", &path))?;
@@ -301,7 +329,7 @@ impl Containers {
         file.try_lock().map(|()| file).map_err(busy)
     }
 
-    /// Blocks.
+    /// Writes the hold file and cuts off network traffic. Blocking.
     fn hold(&self, record: &Record, note: &str) -> Result<()> {
         let held = self.held_file(&record.id);
         std::fs::write(&held, note).map_err(io("write", &held))?;
@@ -312,21 +340,21 @@ impl Containers {
         self.context.container_dir(&record.id).join(CRIU_IMAGES_DIR)
     }
 
-    /// Only root may look into it, because a program's memory has its secrets.
+    /// Creates an empty CRIU image directory. It is root-only because process memory contains secrets.
     fn fresh_images(&self, record: &Record) -> Result<PathBuf> {
         let images = self.images_of(record);
         self.context.discard(&images)?;
-        DirBuilder::new().mode(0o700).create(&images).map_err(io("create folder", &images))?;
+        DirBuilder::new().mode(0o700).create(&images).map_err(io("create directory", &images))?;
         Ok(images)
     }
 }
 
-/// A command that has failed.
+/// An error from running an external command.
 #[derive(Debug, thiserror::Error)]
 enum CommandError {
     #[error(transparent)]
     Run(std::io::Error),
-    /// The last line of its standard error has the reason.
+    /// The command exited with an error. The last line of stderr gives the reason.
     #[error("{}", stderr.trim().lines().next_back().map_or_else(|| status.to_string(), str::to_owned))]
     Exited { status: ExitStatus, stderr: String },
 }
@@ -340,12 +368,12 @@ fn run(mut command: Command, limit: Duration) -> std::result::Result<(), Command
     Err(CommandError::Exited { status: output.status, stderr })
 }
 
-/// Refuses a writable layer whose two copies would take more than half of the free room. Archives have no holes, so a file that
-/// costs a container nothing could fill the disk.
+/// Fails if two copies of the writable layer would use more than half of the free space. Archives expand
+/// sparse files, which could otherwise fill the disk.
 fn check_disk_space(upper: &Path) -> Result<()> {
     let size = gantry_images::changes::tree_size(upper)
         .map_err(|error| io("measure", upper)(std::io::Error::other(whole(&error))))?;
-    let disk = rustix::fs::statvfs(upper).map_err(|error| io("look at", upper)(error.into()))?;
+    let disk = rustix::fs::statvfs(upper).map_err(|error| io("stat", upper)(error.into()))?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
     if size > free / 4 {
         return Err(Conflict::NoSpaceToMigrate { size, free }.into());
@@ -353,7 +381,7 @@ fn check_disk_space(upper: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A file that takes nothing more when the container has to go on.
+/// A file writer that fails once the resume deadline has passed.
 struct DeadlineWriter<'f> {
     file: &'f File,
     deadline: Instant,
@@ -376,7 +404,7 @@ impl Write for DeadlineWriter<'_> {
 fn write_archive(dir: &Path, file: DeadlineWriter<'_>, whiteouts: Whiteouts) -> Result<()> {
     let mut out = BufWriter::with_capacity(1 << 20, file);
     let packed = pack(&Root::open(dir)?, &mut out, whiteouts).map_err(|e| std::io::Error::other(whole(&e)));
-    packed.and_then(|()| out.flush()).map_err(io("make an archive of", dir))
+    packed.and_then(|()| out.flush()).map_err(io("create an archive of", dir))
 }
 
 fn read_archive(archive: impl Read, dir: &Path, whiteouts: Whiteouts) -> Result<()> {
@@ -387,15 +415,17 @@ fn read_archive(archive: impl Read, dir: &Path, whiteouts: Whiteouts) -> Result<
 
 type FilterResult = std::result::Result<(), gantry_linux::netlink::Error>;
 
-/// Does something in the network namespace of a container.
+/// Runs `operation` in the container's network namespace.
 fn inside(record: &Record, operation: impl FnOnce() -> FilterResult + Send) -> Result<()> {
-    let failed =
-        |source| Error::Sandbox { operation: format!("filter the packets of {}", record.id.short()), source };
+    let failed = |source| Error::Sandbox {
+        operation: format!("update the packet filter of container {}", record.id.short()),
+        source,
+    };
     let done = NetNs::open(&record.sandbox_key).and_then(|netns| netns.run(operation));
     done.map_err(|error| failed(error.into()))?.map_err(|error| failed(error.into()))
 }
 
-/// Drops all packets from and to others, before connection tracking sees them. Peers send them again later.
+/// Drops all non-loopback packets before connection tracking sees them. Peers retransmit them later.
 fn cut_off() -> FilterResult {
     let mut table = Transaction::new(Family::Inet, HOLD_TABLE);
     table.fresh_table();
@@ -408,7 +438,8 @@ fn cut_off() -> FilterResult {
 
 fn reconnect(record: &Record) -> FilterResult {
     nft::remove_table(&mut Socket::netfilter()?, Family::Inet, HOLD_TABLE)?;
-    // A bridge that has seen the container's MAC address behind a tunnel learns its place only from a frame of it.
+    // Send a frame so that the bridge relearns the container's MAC address, which it may have last seen on a
+    // tunnel port.
     let endpoints = record.networks.values().filter_map(|membership| membership.endpoint.as_ref());
     for gateway in endpoints.flat_map(|endpoint| &endpoint.addresses).filter_map(|address| address.gateway) {
         let any: IpAddr =

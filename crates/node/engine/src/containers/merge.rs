@@ -1,9 +1,10 @@
-//! Merges the user's configuration with the image's, by Docker's rules.
+//! Merges the user's configuration with the image's, following Docker's rules.
 
 use crate::error::{Result, parameter};
 use gantry_model::container::{HealthCheck, ProcessConfig, clean_path};
 
-/// Whether a label ties a container to a task, a run or a function. The daemon acts on these, so no image may bring them along.
+/// Returns whether a label is reserved for tying a container to a task, run or function. The daemon acts on
+/// these labels, so they are never inherited from images.
 pub fn is_own_label(key: &str) -> bool {
     key.starts_with("com.docker.swarm.")
         || key.starts_with("gantry.task.")
@@ -11,7 +12,7 @@ pub fn is_own_label(key: &str) -> bool {
         || matches!(key, "gantry.run" | "gantry.function.host")
 }
 
-/// The user's program settings, with the image's values where the user set none.
+/// Fills unset fields of `user` from `image` and validates the result.
 pub(crate) fn merge(mut user: ProcessConfig, image: &ProcessConfig) -> Result<ProcessConfig> {
     user.env = merge_env(&user.env, &image.env);
     take_if_empty(&mut user.user, &image.user);
@@ -88,8 +89,8 @@ fn key(variable: &str) -> &str {
     variable.split_once('=').map_or(variable, |(key, _)| key)
 }
 
-/// The user's variables, followed by those of the image that the user neither sets nor removes (`KEY` without
-/// `=`). Names without `=` stay in the list, because inspect shows them, but the process does not get them.
+/// Returns the user's variables followed by the image variables that the user neither overrides nor unsets.
+/// An unset entry (`KEY` without `=`) stays in the list for inspect but is not passed to the process.
 fn merge_env(user: &[String], image: &[String]) -> Vec<String> {
     let mut merged = user.to_vec();
     // A name without `=` in an image's environment has no meaning.

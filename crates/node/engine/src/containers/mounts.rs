@@ -1,4 +1,4 @@
-//! A container's mounts: its own, those from other containers, and the volumes that its image declares.
+//! Combines a container's explicit mounts, `--volumes-from` mounts and image-declared volumes.
 
 use crate::error::{Result, parameter};
 use crate::view::MountPoint;
@@ -7,7 +7,7 @@ use gantry_model::task_volume::{AnonymousVolumes, is_node_bound};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// A mount in the API's form. The caller knows the volume's folder.
+/// Converts a mount to its API representation. `volume_path` maps a volume name to its directory.
 pub(crate) fn view(mount: &ContainerMount, volume_path: impl FnOnce(&str) -> PathBuf) -> MountPoint {
     let mut point = MountPoint {
         destination: mount.destination.clone(),
@@ -40,17 +40,17 @@ pub(crate) fn view(mount: &ContainerMount, volume_path: impl FnOnce(&str) -> Pat
     point
 }
 
-/// All mounts of a container, sorted so that a parent is mounted before its children.
+/// Returns all of a container's mounts, with parents sorted before their children.
 ///
-/// `from` contains the mounts of the containers whose volumes this one uses, and whether they are writable.
+/// `from` holds the writable flag and the mounts of each `--volumes-from` container.
 pub(crate) fn plan(spec: &Spec, from: Vec<(bool, Vec<ContainerMount>)>) -> Result<Vec<ContainerMount>> {
     let mut inherited = BTreeMap::new();
     for (writable, mounts) in from {
         for mut mount in mounts {
             mount.rw &= writable;
             if let MountSource::Volume { no_copy, .. } = &mut mount.source {
-                // The other container has provided the content. An anonymous mount stays anonymous, so that
-                // `rm -v` of its last user removes the volume.
+                // The source container already populated the volume. It stays anonymous so that `rm -v` on
+                // its last user removes it.
                 *no_copy = true;
             }
             inherited.insert(mount.destination.clone(), mount);
@@ -79,8 +79,8 @@ pub(crate) fn plan(spec: &Spec, from: Vec<(bool, Vec<ContainerMount>)>) -> Resul
     Ok(all)
 }
 
-/// Turns anonymous volumes into named ones, which stay when the container is removed. With the label, `volume prune`
-/// removes them once nothing refers to them.
+/// Converts anonymous volumes to named volumes that outlive the container. They keep the anonymous label, so
+/// `volume prune` removes them once they are unused.
 pub(crate) fn name_anonymous(mounts: &mut [ContainerMount], names: &AnonymousVolumes) {
     for mount in mounts {
         if let MountSource::Volume { name, driver, options, labels, anonymous, .. } = &mut mount.source
@@ -93,9 +93,8 @@ pub(crate) fn name_anonymous(mounts: &mut [ContainerMount], names: &AnonymousVol
     }
 }
 
-/// If a bind includes a part of the engine's own folder, unmounts there must propagate to the container.
-/// Otherwise its private copy would keep a mount busy for as long as the container runs. So only a
-/// propagation that does this is allowed there.
+/// Requires `rslave` or `rshared` propagation for bind mounts that overlap the data directory. Otherwise host
+/// unmounts would not propagate, and the container would keep those mounts busy.
 pub(crate) fn let_go_of(mounts: &mut [ContainerMount], data: &Path) -> Result<()> {
     for mount in mounts {
         let MountSource::Bind { path, read_only, .. } = &mount.source else { continue };
@@ -107,7 +106,9 @@ pub(crate) fn let_go_of(mounts: &mut [ContainerMount], data: &Path) -> Result<()
             Propagation::Rslave | Propagation::Rshared => {}
             other => {
                 return Err(parameter(format!(
-                    "invalid mount config: must use either propagation mode \"rslave\" or \"rshared\" when mount source is within the daemon root, daemon root: {:?}, bind mount source: {path:?}, propagation: \"{other}\"",
+                    "invalid mount config: must use either propagation mode \"rslave\" or \"rshared\" when \
+                     mount source is within the daemon root, daemon root: {:?}, bind mount source: \
+                     {path:?}, propagation: \"{other}\"",
                     data.display().to_string()
                 )));
             }
@@ -116,7 +117,7 @@ pub(crate) fn let_go_of(mounts: &mut [ContainerMount], data: &Path) -> Result<()
     Ok(())
 }
 
-/// Whether a bind includes a part of the engine's folder.
+/// Returns whether a bind source overlaps the data directory.
 pub(crate) fn holds(source: &Path, data: &Path) -> bool {
     source.starts_with(data) || data.starts_with(source)
 }

@@ -1,5 +1,5 @@
-//! The networks of containers: a sandbox is created at the start, changed while the container runs, and
-//! removed at its end.
+//! Container networking: creates a sandbox on start, updates it while the container runs, and removes it on
+//! exit.
 
 use super::Containers;
 use super::endpoints::*;
@@ -15,17 +15,18 @@ use gantry_network::{DnsSettings, Sandbox, SandboxSpec};
 use std::cmp::Reverse;
 use std::path::PathBuf;
 
-/// The network data for a start.
+/// Network settings needed to start a process.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Network {
-    /// Path of the network namespace; `None`: the host's.
+    /// Path of the network namespace, or `None` for host networking.
     pub netns: Option<PathBuf>,
-    /// Content of /etc/resolv.conf and /etc/hosts; `None`: those of another container are used.
+    /// Contents of /etc/resolv.conf and /etc/hosts, or `None` if another container's files are used.
     pub texts: Option<(String, String)>,
 }
 
 impl Containers {
-    /// Creates the network of a run. After a failure, everything is undone. `owner` is the path of its user namespace.
+    /// Sets up networking for a run, rolling back on failure. `owner` is the path of the container's user
+    /// namespace.
     pub(crate) async fn begin_network(
         &self,
         container: &Container,
@@ -100,7 +101,7 @@ impl Containers {
         })
     }
 
-    /// Requests an attachment to a network of the cluster, which this node itself does not know.
+    /// Requests an attachment from the cluster if the network is not local to this node.
     async fn attach_cluster_network(
         &self,
         container: &Container,
@@ -124,12 +125,13 @@ impl Containers {
         if !addresses.is_empty() {
             membership.wanted.addresses = addresses;
         }
-        // The managers have already decided it.
+        // The managers assign the MAC address.
         membership.wanted.mac = None;
         Ok(membership)
     }
 
-    /// The container's own lines for /etc/hosts, with the configured addresses of `host-gateway`.
+    /// Returns the container's extra /etc/hosts entries, expanding `host-gateway` to the configured
+    /// addresses.
     fn extra_hosts(&self, record: &Record) -> Vec<(String, String)> {
         let gateways = &self.context.config.host_gateways;
         let lines = |(name, address): &(String, HostAddress)| -> Vec<(String, String)> {
@@ -154,7 +156,7 @@ impl Containers {
         }
     }
 
-    /// Removes the network of a run. Errors are only logged, because the container has already ended.
+    /// Tears down networking after a run. Errors are only logged because the container has already exited.
     pub(crate) async fn end_network(&self, container: &Container) {
         let (mode, had) = {
             let mut record = container.record();
@@ -174,7 +176,7 @@ impl Containers {
             tracing::warn!(
                 container = container.id.short(),
                 error = error.full_message(),
-                "remove network sandbox"
+                "failed to remove network sandbox"
             );
         }
         for endpoint in &had {
@@ -182,8 +184,8 @@ impl Containers {
         }
     }
 
-    /// Publishes a container's new name in its networks. The new name is valid even if this fails. Then it is
-    /// published at the next start.
+    /// Registers a container's new name on its networks. On failure the rename still stands, and the name is
+    /// registered on the next start.
     pub(crate) async fn rename_in_networks(&self, container: &Container) {
         let record = container.record().clone();
         match self.sandboxes.rename(&SandboxId::from(&record.id), &record.name).await {
@@ -199,7 +201,7 @@ impl Containers {
                 tracing::warn!(
                     container = container.id.short(),
                     error = error.full_message(),
-                    "rename in networks"
+                    "failed to rename container on its networks"
                 );
             }
         }
@@ -208,12 +210,16 @@ impl Containers {
             let names = cluster_dns_names(&record, &membership.wanted);
             if let Err(error) = source.rename(&membership.network_id, &record.id, names).await {
                 let error = gantry_model::error::chain(&*error);
-                tracing::warn!(container = record.id.short(), error, "rename in a network of the cluster");
+                tracing::warn!(
+                    container = record.id.short(),
+                    error,
+                    "failed to rename container on a cluster network"
+                );
             }
         }
     }
 
-    /// Whether the container's attachment to a network comes from the cluster.
+    /// Returns whether the engine obtained this attachment from the cluster.
     fn is_cluster_network(&self, record: &Record, membership: &Membership) -> bool {
         !record.spec.program.labels.contains_key(TASK_LABEL)
             && !membership.network_id.is_empty()
@@ -235,7 +241,11 @@ impl Containers {
             Ok(None) => return,
             Err(error) => {
                 let error = error.full_message();
-                return tracing::warn!(container = container.id.short(), error, "look at networks again");
+                return tracing::warn!(
+                    container = container.id.short(),
+                    error,
+                    "failed to recover container networks"
+                );
             }
         };
         let unknown = {
@@ -258,11 +268,15 @@ impl Containers {
         let told = left.and_then(|sandbox| self.write_texts(container, &sandbox.resolv_conf, &sandbox.hosts));
         if let Err(error) = told {
             let error = error.full_message();
-            tracing::warn!(container = container.id.short(), error, "leave a network that was half joined");
+            tracing::warn!(
+                container = container.id.short(),
+                error,
+                "failed to roll back a partial network connect"
+            );
         }
     }
 
-    /// Returns a container's attachments to networks of the cluster, when it is removed.
+    /// Releases a removed container's cluster network attachments.
     pub(crate) async fn detach_cluster_networks(&self, container: &Container) {
         let Some(source) = self.sandboxes.source() else { return };
         let record = container.record().clone();
@@ -273,7 +287,7 @@ impl Containers {
 
     fn network_event(&self, action: &str, endpoint: &Endpoint, container: &Container) {
         let id = endpoint.network_id.as_str();
-        // Networks that this node does not know come from the cluster.
+        // A network unknown to this node is a cluster network.
         let known = self.sandboxes.networks().inspect(id);
         let driver = known.map_or_else(|_| "overlay".to_owned(), |network| network.spec.driver);
         self.context.publish(
@@ -284,7 +298,12 @@ impl Containers {
         );
     }
 
-    /// Connects a container to a network: now if it runs, otherwise at its next start.
+    /// Connects a container to a network, immediately if it is running and otherwise on its next start.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container or network does not exist, the network mode forbids more networks, the endpoint
+    /// settings are invalid, the running container is already connected, or the endpoint cannot be created.
     pub async fn connect(&self, network: &str, reference: &str, wanted: EndpointSpec) -> Result<()> {
         let container = self.index.find(reference)?;
         let _operation = container.operation.lock().await;
@@ -306,7 +325,7 @@ impl Containers {
         if let Some(warning) = warnings(&asked, self.sandboxes.networks()).into_iter().next() {
             return Err(parameter(warning));
         }
-        // A container that does not run may change its settings for this network.
+        // A stopped container may reconnect to change its endpoint settings.
         if record.networks.contains_key(&name) && container.run().is_some() {
             let twice = gantry_network::NetworkError::AlreadyConnected {
                 container: record.name.clone(),
@@ -333,8 +352,12 @@ impl Containers {
         self.index.save(&container).await
     }
 
-    /// Disconnects a container from a network. With `force`, it is not an error if the container does not
-    /// exist.
+    /// Disconnects a container from a network.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist (unless `force` is set), is not connected, or uses host
+    /// networking or a shared sandbox, or if the endpoint cannot be removed.
     pub async fn disconnect(&self, network: &str, reference: &str, force: bool) -> Result<()> {
         let container = match self.index.find(reference) {
             Err(_) if force => return Ok(()),
@@ -372,7 +395,7 @@ impl Containers {
             {
                 let mut record = container.record();
                 record.networks.remove(&name);
-                // The published ports may now lead to another network, or nowhere.
+                // Published ports may have moved to another network or been dropped.
                 keep_sandbox(&mut record, &sandbox);
             }
             self.write_texts(&container, &sandbox.resolv_conf, &sandbox.hosts)?;
@@ -388,8 +411,8 @@ impl Containers {
         self.index.save(&container).await
     }
 
-    /// Writes the two files in place. They are bind mounts, so the container would not see a file that
-    /// replaces them.
+    /// Rewrites resolv.conf and hosts in place. They are bind-mounted, so the container would not see a
+    /// replacement by rename.
     pub(crate) fn write_texts(&self, container: &Container, resolv_conf: &str, hosts: &str) -> Result<()> {
         let dir = self.context.container_dir(&container.id);
         let record = container.record().clone();
@@ -402,7 +425,7 @@ impl Containers {
     }
 }
 
-/// Refuses to change networks that the next container expects as they are.
+/// Rejects network changes in a shared sandbox, which the successor container inherits.
 fn check_is_alone(record: &Record) -> Result<()> {
     match record.spec.shared_sandbox {
         Some(_) => Err(Forbidden::SharedSandbox(record.name.clone()).into()),
@@ -410,7 +433,7 @@ fn check_is_alone(record: &Record) -> Result<()> {
     }
 }
 
-/// Stores the data of a sandbox in the record: its endpoints with their addresses, and its ports.
+/// Copies a sandbox's endpoints, addresses and ports into the record.
 fn keep_sandbox(record: &mut Record, sandbox: &Sandbox) {
     for endpoint in &sandbox.endpoints {
         keep_endpoint(&mut record.networks, endpoint);
@@ -421,14 +444,14 @@ fn keep_sandbox(record: &mut Record, sandbox: &Sandbox) {
     record.ports = port_map(record, sandbox);
 }
 
-/// The DNS names of a container outside services in a network of the cluster.
+/// Returns the DNS names of a standalone container on a cluster network.
 fn cluster_dns_names(record: &Record, wanted: &EndpointSpec) -> Vec<String> {
     let mut names = vec![record.name.clone(), record.id.short().to_owned(), record.hostname()];
     names.extend(wanted.aliases.iter().cloned());
     names
 }
 
-/// The networks as the container's interfaces are numbered: the main one has eth0, then those with a higher priority.
+/// Returns the networks in interface order: the primary network (eth0), then by descending priority.
 fn in_order(record: &Record) -> Vec<(&String, &Membership)> {
     let main = match &record.spec.network {
         NetworkMode::Named(name) => name.as_str(),

@@ -1,4 +1,4 @@
-//! Requests that read a container: processes, statistics, changed files; and creating an image from it.
+//! Container introspection (`top`, `stats`, `diff`) and `commit`.
 
 use super::image_config::run_config;
 use super::{Containers, image_error, merge, ps};
@@ -18,7 +18,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Containers {
-    /// The processes of a running container, in the columns of `ps` (`-ef`, `aux`, `-o LIST`).
+    /// Lists a container's processes. `arguments` selects the `ps` columns: `-ef`, `aux` or `-o LIST`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist or is not running, the arguments are unsupported, or cgroups are
+    /// unavailable.
     pub async fn top(&self, reference: &str, arguments: &str) -> Result<ProcessList> {
         let container = self.index.find(reference)?;
         if container.status() == ContainerStatus::Restarting {
@@ -38,8 +43,8 @@ impl Containers {
         Ok(processes)
     }
 
-    /// Records new out-of-memory kills in running containers, and emits the event `oom` for them. A monitor reports
-    /// them only when its container exits, but a database outlives the kill of a worker process. Blocks.
+    /// Records new OOM kills in running containers and emits `oom` events. Monitors only report them on exit,
+    /// but a container such as a database can survive the loss of a worker process. Blocking.
     pub fn poll_oom_kills(&self) {
         for container in self.index.all().iter().filter(|_| self.context.config.has_cgroups) {
             let Some(run) = container.run() else { continue };
@@ -57,13 +62,21 @@ impl Containers {
         }
     }
 
-    /// The path of a container's cgroup; `None` if this engine has no cgroups.
+    /// Returns a container's cgroup path, or `None` if the engine runs without cgroups.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist.
     pub fn cgroup(&self, reference: &str) -> Result<Option<String>> {
         let container = self.index.find(reference)?;
         Ok(self.context.config.has_cgroups.then(|| self.cgroup_of(&container)))
     }
 
-    /// The present resource usage of a container. All values are zero if it does not run.
+    /// Returns a container's current resource usage. All values are zero if it is not running.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist or its cgroup cannot be opened.
     pub async fn stats(&self, reference: &str) -> Result<Stats> {
         let container = self.index.find(reference)?;
         let Some(run) = container.run() else { return Ok(Stats::default()) };
@@ -71,7 +84,11 @@ impl Containers {
         blocking("reading statistics", move || read_stats(&path, run.pid)).await
     }
 
-    /// Statistics each second until the container is removed.
+    /// Streams resource usage once per second until the container is removed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist.
     pub fn stats_stream(&self, reference: &str) -> Result<ResultStream<Stats>> {
         let container = self.index.find(reference)?;
         let (this, closing) = (self.clone(), self.context.closing.clone());
@@ -91,7 +108,11 @@ impl Containers {
         })))
     }
 
-    /// The differences between a container and its image.
+    /// Lists a container's file system changes relative to its image.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist or its layers cannot be read.
     pub async fn changes(&self, reference: &str) -> Result<Vec<Change>> {
         let container = self.index.find(reference)?;
         let (images, id) = (Arc::clone(&self.context.images), container.id.to_string());
@@ -108,7 +129,12 @@ impl Containers {
             .collect())
     }
 
-    /// Creates an image from a container. Returns its id.
+    /// Creates an image from a container and returns the image ID.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist or cannot be paused, the reference, configuration or changes are
+    /// invalid, or the image cannot be stored.
     pub async fn commit(&self, reference: &str, request: CommitRequest) -> Result<ImageId> {
         let container = self.index.find(reference)?;
         let own = container.record().spec.program.clone();
@@ -152,21 +178,21 @@ impl Containers {
                 other => other?,
             }
         }
-        // A container that keeps running during the commit may also end. A frozen or ended one must not be
-        // removed meanwhile.
+        // A container that keeps running must be able to exit during the commit. Otherwise keep the lock to
+        // prevent removal.
         let still = frozen || container.run().is_none_or(|run| run.has_ended());
         let operation = still.then_some(operation);
         let images = Arc::clone(&self.context.images);
-        let made = blocking("making an image", move || images.create(image).map_err(image_error)).await;
+        let made = blocking("creating an image", move || images.create(image).map_err(image_error)).await;
         let thawed = if frozen { self.thaw(&container).await } else { Ok(()) };
         drop(operation);
         let id = made?;
-        // The image exists, and its id matters more than the container that stays frozen.
+        // The commit succeeded, so return the image ID even if the container stays frozen.
         if let Err(error) = thawed {
             tracing::error!(
                 container = container.id.short(),
                 error = error.full_message(),
-                "thaw a committed container"
+                "failed to unpause container after commit"
             );
         }
         let name = request.reference.unwrap_or_default();

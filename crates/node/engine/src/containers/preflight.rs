@@ -1,4 +1,4 @@
-//! Tries a request for a container without making anything.
+//! Preflight checks that validate a create request without creating anything.
 
 use super::{Containers, create, endpoints, merge, mounts};
 use crate::context::blocking;
@@ -13,8 +13,13 @@ use gantry_runtime::mount_options;
 use std::collections::BTreeMap;
 
 impl Containers {
-    /// Refuses what this engine would refuse when it creates or starts the container. The image, the networks and other
-    /// containers need not be there yet, and nothing inside the image is looked at.
+    /// Checks whether this engine could create and start a container. The image, networks and referenced
+    /// containers need not exist yet, and the image's files are not examined.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spec is invalid or requests sysctls, mounts, devices, limits, a log driver or an AppArmor
+    /// profile that this node does not support.
     pub async fn check(&self, request: CreateRequest) -> Result<()> {
         let this = self.clone();
         blocking("checking a container", move || this.check_now(request)).await
@@ -44,13 +49,13 @@ impl Containers {
     }
 }
 
-/// Writes kernel parameters in namespaces that end at once. The caller has checked that each one belongs to a namespace.
+/// Tests sysctls in throwaway namespaces. The caller must have verified that they are all namespaced.
 fn try_sysctls(settings: &BTreeMap<String, String>) -> Result<()> {
     if settings.is_empty() {
         return Ok(());
     }
     let write = |(name, value): (&String, &String)| {
-        // The container will have interfaces of its own, with the settings of this one.
+        // The container's interfaces do not exist yet, so test per-interface settings on `lo`.
         let tried = match name.split('.').collect::<Vec<_>>()[..] {
             ["net", family, kind @ ("conf" | "neigh"), interface, .., last]
                 if !matches!(interface, "all" | "default") =>
@@ -60,19 +65,21 @@ fn try_sysctls(settings: &BTreeMap<String, String>) -> Result<()> {
             _ => name.clone(),
         };
         if name == "kernel.hostname" {
-            return Err(parameter("sysctl 'kernel.hostname' is refused: give the container a hostname"));
+            return Err(parameter(
+                "sysctl 'kernel.hostname' is not allowed: set the container's hostname instead",
+            ));
         }
         if !sysctl::path(&tried).is_ok_and(|path| path.exists()) {
             return Err(parameter(format!("sysctl '{name}' does not exist for containers in this kernel")));
         }
         match sysctl::write(&tried, value) {
             Err(sysctl::Error::Access { source, .. }) => {
-                Err(invalid(format!("invalid value {value:?} of sysctl '{name}'"), source))
+                Err(invalid(format!("invalid value {value:?} for sysctl '{name}'"), source))
             }
             _ => Ok(()),
         }
     };
-    // If nothing can be tried, the start of the container tells.
+    // If unshare fails, skip the test. Errors will surface when the container starts.
     let inside = || match namespace::unshare(Namespaces::NETWORK | Namespaces::IPC | Namespaces::UTS) {
         Ok(()) => {
             settings.iter().filter(|(name, value)| !spec::userns::is_fitted(name, value)).try_for_each(write)
@@ -82,13 +89,13 @@ fn try_sysctls(settings: &BTreeMap<String, String>) -> Result<()> {
     std::thread::scope(|scope| scope.spawn(inside).join()).unwrap_or(Ok(()))
 }
 
-/// Makes a tmpfs that is attached nowhere, to learn whether the kernel takes its options.
+/// Creates a detached tmpfs to check that the kernel accepts its options.
 fn try_tmpfs(mount: &ContainerMount) -> Result<()> {
     let MountSource::Tmpfs { options } = &mount.source else { return Ok(()) };
     let options = mount_options::parse(options, false);
     match DetachedMount::new("tmpfs", None, &options.for_file_system().collect::<Vec<_>>(), 0) {
         Err(error @ MountError::Option { .. }) => {
-            Err(invalid(format!("tmpfs at {}", mount.destination), error))
+            Err(invalid(format!("invalid options for tmpfs at {}", mount.destination), error))
         }
         _ => Ok(()),
     }

@@ -1,18 +1,18 @@
-//! A process table like that of `ps`, read from /proc, with the columns that people use with `docker top`.
+//! Builds a `ps`-style process table from /proc, with the columns commonly used with `docker top`.
 
 use crate::error::{Result, parameter};
 use crate::request::ProcessList;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-/// One column.
+/// A column's header and value formatter.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Column {
     title: &'static str,
     value: fn(&Process, &Host) -> String,
 }
 
-/// Data that is read once for all processes.
+/// Host information shared by all rows.
 struct Host {
     now: Timestamp,
     booted: i64,
@@ -22,7 +22,7 @@ struct Host {
     passwd: String,
 }
 
-/// One process, from /proc/PID/stat and its neighbours.
+/// Process information read from /proc/PID.
 #[derive(Debug, Default)]
 struct Process {
     pid: i32,
@@ -75,8 +75,8 @@ fn named(names: &[(&str, &'static str)]) -> Vec<Column> {
     names.iter().filter_map(|(name, title)| known(name).map(|c| Column { title, ..c })).collect()
 }
 
-/// Parses the arguments of `ps`. Formats are applied. Selections are ignored, because all processes of the
-/// container are shown.
+/// Parses `ps` arguments into columns. Selection options are ignored because all container processes are
+/// listed.
 pub(crate) fn columns(arguments: &str) -> Result<Vec<Column>> {
     let mut words = arguments.split_whitespace();
     let mut chosen = Vec::new();
@@ -93,7 +93,7 @@ pub(crate) fn columns(arguments: &str) -> Result<Vec<Column>> {
                     "unsupported ps argument {word:?}: use -ef, aux or -o with a list of columns"
                 )));
             }
-            // The BSD format `aux` has other columns than `-ef`.
+            // BSD-style `aux` has different columns from `-ef`.
             long |= plain.contains('u') && !word.starts_with('-');
             continue;
         };
@@ -102,7 +102,7 @@ pub(crate) fn columns(arguments: &str) -> Result<Vec<Column>> {
             let column = known(&name.to_ascii_lowercase())
                 .ok_or_else(|| parameter(format!("unknown ps column {name:?}")))?;
             if !title.is_empty() {
-                return Err(parameter(format!("ps column {name:?}: titles of one's own are not supported")));
+                return Err(parameter(format!("ps column {name:?}: custom headers are not supported")));
             }
             chosen.push(column);
         }
@@ -138,7 +138,7 @@ pub(crate) fn columns(arguments: &str) -> Result<Vec<Column>> {
     })
 }
 
-/// The table for these processes. Those that no longer exist are left out.
+/// Builds the table for `pids`, skipping processes that have exited.
 pub(crate) fn table(columns: &[Column], pids: &[i32]) -> ProcessList {
     let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let booted = stat.lines().find_map(|l| l.strip_prefix("btime ")?.trim().parse().ok()).unwrap_or(0);
@@ -161,7 +161,7 @@ pub(crate) fn table(columns: &[Column], pids: &[i32]) -> ProcessList {
     ProcessList { titles: columns.iter().map(|c| c.title.to_owned()).collect(), rows }
 }
 
-/// The host's memory in bytes.
+/// Returns the host's total memory in bytes.
 pub(crate) fn host_memory() -> u64 {
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
@@ -181,8 +181,8 @@ fn read(pid: i32) -> Option<Process> {
     Some(process)
 }
 
-/// The fields of proc_pid_stat(5). The name may contain any characters, so the fields are counted from the
-/// last parenthesis.
+/// Parses proc_pid_stat(5). The command name may contain any character, so fields are counted from the last
+/// parenthesis.
 fn parse(stat: &str) -> Option<Process> {
     let (open, close) = (stat.find('(')?, stat.rfind(')')?);
     let fields: Vec<&str> = stat.get(close + 2..)?.split_whitespace().collect();
@@ -220,13 +220,13 @@ fn alive_seconds(process: &Process, host: &Host) -> u64 {
     u64::try_from(host.now.as_second() - start_second(process, host)).unwrap_or(0)
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a percentage with one digit")]
+#[expect(clippy::cast_precision_loss, reason = "shown with one decimal place")]
 fn cpu_percent(process: &Process, host: &Host) -> f64 {
     let used = (process.user_ticks + process.system_ticks) as f64 / host.ticks as f64;
     100.0 * used / (alive_seconds(process, host).max(1) as f64)
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a percentage with one digit")]
+#[expect(clippy::cast_precision_loss, reason = "shown with one decimal place")]
 fn memory_percent(process: &Process, host: &Host) -> f64 {
     100.0 * (process.resident_pages * host.page) as f64 / host.memory as f64
 }
@@ -247,7 +247,7 @@ fn elapsed(process: &Process, host: &Host) -> String {
     }
 }
 
-/// The start time, or the date if the start was more than 24 hours ago (UTC).
+/// Formats the start time in UTC, or the start date if it was more than 24 hours ago.
 fn started(process: &Process, host: &Host) -> String {
     let Ok(time) = Timestamp::from_second(start_second(process, host)) else { return "?".to_owned() };
     let zoned = time.to_zoned_datetime(TimeZone::UTC);
@@ -255,7 +255,7 @@ fn started(process: &Process, host: &Host) -> String {
     zoned.strftime(format).to_string()
 }
 
-/// The terminal's name, such as `pts/0`, from its device number (major 136 to 143 are pseudo-terminals).
+/// Converts a device number to a TTY name such as `pts/0`. Majors 136 to 143 are pseudoterminals.
 fn terminal(device: u64) -> String {
     let (major, minor) = ((device >> 8) & 0xfff, (device & 0xff) | ((device >> 12) & 0xfff00));
     match major {

@@ -1,5 +1,5 @@
-//! Removing containers: first the record, then the files. After a crash, the next opening of the engine
-//! removes the rest.
+//! Container removal. The record is deleted before the files, and the next engine start cleans up anything
+//! left by a crash.
 
 use super::{Containers, image_error};
 use crate::container::Container;
@@ -24,7 +24,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Containers {
-    /// Removes a container. When this returns, it has disappeared from every list, durably.
+    /// Removes a container. The removal is durable when this returns.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist, is running and `force` is not set, or cannot be killed, or if
+    /// its record cannot be deleted.
     pub async fn remove(&self, reference: &str, options: RemoveOptions) -> Result<()> {
         if options.link {
             return self.remove_link(reference).await;
@@ -33,7 +38,7 @@ impl Containers {
         let this = self.clone();
         gantry_task::spawn(async move {
             let removed = this.remove_container(&container, options).await;
-            // The client that removed it needs no later answer to a wait.
+            // A wait after an explicit removal should report that the container does not exist.
             this.exits().forget(&container.id);
             removed
         })
@@ -79,11 +84,16 @@ impl Containers {
         tokio::time::timeout(Duration::from_secs(10), gone).await.map_err(|_| Error::Refused {
             operation: "remove",
             container: container.id.short().to_owned(),
-            reason: "it did not end within 10 s after SIGKILL".to_owned(),
+            reason: "it did not exit within 10s of SIGKILL".to_owned(),
         })
     }
 
-    /// Removes a container for a collector, unless anything has happened to it since it was seen. Returns whether it did.
+    /// Garbage-collects a container if it is unchanged since the snapshot `seen`. Returns whether it was
+    /// removed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container is restarting or its record cannot be deleted.
     pub async fn collect(&self, seen: &ContainerView) -> Result<bool> {
         let Ok(container) = self.index.find(seen.id.as_str()) else { return Ok(false) };
         let _operation = container.operation.lock().await;
@@ -97,7 +107,7 @@ impl Containers {
         self.erase(&container, RemoveOptions::default(), now.last_use()).await.map(|()| true)
     }
 
-    /// Removes a container that does not run. The caller must hold the operation lock.
+    /// Removes a stopped container. The caller must hold the operation lock.
     pub(crate) async fn remove_locked(
         &self,
         container: &Arc<Container>,
@@ -106,7 +116,7 @@ impl Containers {
         self.erase(container, options, Timestamp::now()).await
     }
 
-    /// The same. Its image and its volumes count as used at this time.
+    /// Removes a stopped container, recording `used` as the last use of its image and volumes.
     fn erase<'a>(
         &'a self,
         container: &'a Arc<Container>,
@@ -130,8 +140,7 @@ impl Containers {
                 let _ = container.step(Step::RemoveFailed, "remove");
                 return Err(error);
             }
-            // The container no longer exists from here on. The next opening of the engine removes any files that
-            // are left.
+            // The removal is now committed. Any leftover files are deleted on the next engine start.
             self.index.forget(container);
             self.volumes.record_release(&container.id, used);
             self.volumes.release(&container.id);
@@ -146,7 +155,7 @@ impl Containers {
                 tracing::warn!(
                     container = container.id.short(),
                     error = error.full_message(),
-                    "remove files of a container"
+                    "failed to remove container files"
                 );
             }
             if options.volumes {
@@ -182,18 +191,30 @@ impl Containers {
                 // Another container uses it through volumes-from.
                 Err(Error::VolumeInUse { .. }) => self.volumes.disown(&name, Timestamp::now()),
                 Err(error) => {
-                    tracing::warn!(volume = name, error = error.full_message(), "remove anonymous volume")
+                    tracing::warn!(
+                        volume = name,
+                        error = error.full_message(),
+                        "failed to remove anonymous volume"
+                    )
                 }
             }
         }
     }
 
-    /// Removes containers that do not run. Filters: until, label, label!.
+    /// Removes stopped containers. Supports the filters `until`, `label` and `label!`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a filter is invalid or a container's record cannot be deleted.
     pub async fn prune(&self, filters: &Filters) -> Result<PruneResult> {
         self.prune_among(filters, |_, _| true).await
     }
 
-    /// The same among the containers whose name and labels are accepted.
+    /// Prunes only the containers whose name and labels satisfy `accepts`. See [`Self::prune`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if a filter is invalid or a container's record cannot be deleted.
     pub async fn prune_among(
         &self,
         filters: &Filters,
@@ -221,7 +242,7 @@ impl Containers {
                     pruned.removed.push(container.id.to_string());
                     pruned.space_reclaimed += u64::try_from(size.rw).unwrap_or(0);
                 }
-                // It was started or removed meanwhile.
+                // The container was started or removed concurrently.
                 Err(error) if error.kind() != ErrorKind::System => {}
                 Err(error) => return Err(error),
             }
@@ -231,7 +252,11 @@ impl Containers {
         Ok(pruned)
     }
 
-    /// The size of a container's files in bytes.
+    /// Returns the sizes of a container's writable layer and whole rootfs in bytes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist or its layers cannot be read.
     pub async fn size(&self, reference: &str) -> Result<Size> {
         let container = self.index.find(reference)?;
         let images = Arc::clone(&self.context.images);
@@ -242,18 +267,22 @@ impl Containers {
         Ok(Size { rw: number(size.writable), root_fs: number(size.total) })
     }
 
-    /// Bytes that a container takes on the disk: what it has written, and its log.
+    /// Returns the disk usage of a container's writable layer and log in bytes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist or its layers cannot be read.
     pub async fn footprint(&self, id: &ContainerId) -> Result<u64> {
         let written = u64::try_from(self.size(id.as_str()).await?.rw).unwrap_or(0);
         let dir = self.context.container_dir(id);
         blocking("container size", move || Ok(written + tree_size(&dir))).await
     }
 
-    /// All containers, with the sizes of their files.
+    /// Returns all containers with their sizes.
     pub(crate) async fn sizes(&self) -> Vec<(ContainerView, Size)> {
         let mut all = Vec::new();
         for view in self.list() {
-            // It was removed meanwhile, so it uses no space.
+            // Skip containers that were removed concurrently.
             let Ok(size) = self.size(view.id.as_str()).await else { continue };
             all.push((view, size));
         }
@@ -261,8 +290,8 @@ impl Containers {
     }
 }
 
-/// The volumes that were mounted without a name, by this container or by one whose volumes it inherited. The
-/// mount decides and not the volume's label, which named volumes can have too.
+/// Returns the container's anonymous volumes, including inherited ones. Checks the mount rather than the
+/// volume label, which named volumes can also have.
 fn anonymous_volumes(container: &Container) -> Vec<String> {
     let name = |mount: &gantry_model::container::ContainerMount| match &mount.source {
         Source::Volume { name, anonymous: true, .. } => Some(name.clone()),

@@ -1,15 +1,14 @@
-//! Opening the engine again: the containers that a previous engine left (running, ended without a record of
-//! it, or half made) are compared with the records, and differences are resolved.
+//! Recovery after an engine restart: reconciles the stored records with the actual container state.
 //!
-//! | record says | monitor's folder | conclusion |
+//! | Record | Run directory | Action |
 //! |---|---|---|
-//! | anything | monitor answers | it runs: adopted |
-//! | anything | exit status newer than the record | it ended meanwhile: this is recorded, and the restart policy applied |
-//! | running | folder, but neither monitor nor exit status | the monitor was killed: exit code 137, remaining processes are killed |
-//! | no run | folder, but neither monitor nor exit status | the monitor was killed during a start: remaining processes are killed |
-//! | running | no folder (the machine was restarted) | exit code 255 |
-//! | removing | | the removal is finished |
-//! | none | anything | the rest of a removal or creation: removed |
+//! | any | monitor responds | Adopt the running container |
+//! | any | exit status newer than the record | Record the exit and apply the restart policy |
+//! | running | no monitor or exit status | Monitor was killed: kill the processes, exit code 137 |
+//! | not running | no monitor or exit status | Monitor was killed during start: kill the processes |
+//! | running | missing (host rebooted) | Record exit code 255 |
+//! | removing | any | Finish the removal |
+//! | none | any | Delete leftovers of an interrupted create or remove |
 
 use super::lifecycle::{UNKNOWN_EXIT_CODE, fill_end};
 use super::{Containers, image_error, init_layer, restart};
@@ -34,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Containers {
-    /// Makes records and reality match, once when the engine opens.
+    /// Reconciles the records with the actual state. Called once when the engine opens.
     pub(crate) async fn reopen(&self, records: Vec<Record>, unreadable: BTreeSet<String>) -> Result<()> {
         let mut known = unreadable;
         known.extend(records.iter().map(|r| r.id.to_string()));
@@ -50,7 +49,7 @@ impl Containers {
                 tracing::warn!(
                     container = record.id.short(),
                     error = error.full_message(),
-                    "recreate lost directories"
+                    "failed to recreate missing directories"
                 );
             }
             self.volumes.hold(&record.id, &record.mounts);
@@ -76,12 +75,12 @@ impl Containers {
         Ok(())
     }
 
-    /// Recreates the directories of a new container that a power failure has lost. Creation syncs only the
-    /// record, which can therefore reach the disk before them. The image store does the same for `upper` and `work`.
+    /// Recreates a new container's directories after a power failure. Creation syncs only the record, so it
+    /// may survive without them. The image store does the same for `upper` and `work`.
     fn restore_dirs(&self, record: &Record) -> Result<()> {
         let dir = self.context.container_dir(&record.id);
         if !dir.exists() {
-            tracing::warn!(container = record.id.short(), "recreating the container's lost directory");
+            tracing::warn!(container = record.id.short(), "recreating missing container directory");
             make_private(&dir)?;
         }
         let init_layers = self.context.config.data_dir.join("places");
@@ -94,20 +93,20 @@ impl Containers {
         Ok(())
     }
 
-    /// Finds out what happened to one container.
+    /// Reconciles one container. `was` is its recorded status.
     async fn settle(&self, container: &Arc<Container>, was: ContainerStatus) {
         let _operation = container.operation.lock().await;
         if was == ContainerStatus::Removing {
             self.context.claims.release(&container.id);
             self.processes.forwarders.end(container.id.as_str());
             let options = RemoveOptions { force: true, volumes: false, link: false };
-            // There is no step from "removing" to itself, so the container first becomes an ended one.
+            // "removing" has no transition to itself, so reset the status to "exited" first.
             container.record().state.status = ContainerStatus::Exited;
             if let Err(error) = self.remove_locked(container, options).await {
                 tracing::warn!(
                     container = container.id.short(),
                     error = error.full_message(),
-                    "finish a removal"
+                    "failed to finish removing container"
                 );
             }
             return;
@@ -131,13 +130,13 @@ impl Containers {
             None if ran && dir.exists() => {
                 self.destroy(container, None).await;
                 let status = lost(
-                    "the container's monitor was killed while the daemon was not running, so the container was killed",
+                    "the container's monitor was killed while the daemon was not running, so the container \
+                     was killed",
                 );
                 self.ended(container, status).await;
             }
             None if ran => self.unseen_end(container).await,
-            // The folder belongs to a start that the record does not know, or to half of one. Its remains
-            // would block the next start.
+            // Leftovers from an unrecorded or partial start would block the next start.
             None if dir.exists() => self.destroy(container, None).await,
             _ => {
                 if was == ContainerStatus::Restarting {
@@ -151,7 +150,7 @@ impl Containers {
     fn found_running(&self, container: &Arc<Container>, launched: LaunchedRun, was: ContainerStatus) {
         let path = self.cgroup_of(container);
         let frozen = devices::cgroup(&path).is_ok_and(|cgroup| cgroup.is_frozen());
-        // criu thaws it for a moment while it writes its memory.
+        // CRIU briefly thaws the container during a checkpoint.
         let frozen = frozen || self.frozen_until(container).is_some();
         {
             let mut record = container.record();
@@ -170,13 +169,13 @@ impl Containers {
             if let Source::Volume { name, .. } = &mount.source
                 && let Err(error) = self.volumes.mount_again(name, &record.id)
             {
-                tracing::warn!(volume = name, error = error.full_message(), "hold a volume again");
+                tracing::warn!(volume = name, error = error.full_message(), "failed to recover volume mount");
             }
         }
         self.adopt(container, launched);
     }
 
-    /// Records a run that the record does not know yet.
+    /// Marks the container as running if its start was never recorded.
     fn record_started(&self, container: &Container, status: &ExitStatus) {
         let mut record = container.record();
         if !matches!(record.state.status, ContainerStatus::Running | ContainerStatus::Paused) {
@@ -186,7 +185,7 @@ impl Containers {
         }
     }
 
-    /// Records the end of a run that was interrupted because the machine went down.
+    /// Records the exit of a container that was running when the host went down.
     async fn unseen_end(&self, container: &Arc<Container>) {
         let status = ExitStatus { exit_code: UNKNOWN_EXIT_CODE, signal: None, error: None, ..lost("") };
         fill_end(&mut container.record(), &status, Timestamp::now());
@@ -207,7 +206,7 @@ impl Containers {
                 tracing::warn!(
                     container = container.id.short(),
                     error = error.full_message(),
-                    "remove an ended container"
+                    "failed to remove exited container"
                 );
             }
             return;
@@ -215,8 +214,8 @@ impl Containers {
         self.index.save_soon(container);
     }
 
-    /// Whether the restart policy starts the container now. If [`Containers::ended`] recorded the end, the
-    /// restart is already scheduled.
+    /// Returns whether the restart policy requires a start now. Exits handled by [`Containers::ended`]
+    /// already have their restart scheduled.
     fn wants_start(&self, container: &Container, was: ContainerStatus) -> bool {
         let record = container.record();
         let running =
@@ -227,26 +226,26 @@ impl Containers {
             && restart::at_open(
                 record.spec.restart,
                 record.stopped_by_user,
-                // If the end was seen, the policy has already decided.
+                // For an observed exit, the policy has already been applied.
                 was == ContainerStatus::Restarting || record.state.exit_code == UNKNOWN_EXIT_CODE,
                 record.state.exit_code,
             )
     }
 
-    /// Starts a container in the background. If that fails (its network may only come with the cluster), the
-    /// restart policy continues with its growing pauses.
+    /// Starts a container in the background. Failures, such as a cluster network that is not available yet,
+    /// are retried with the restart policy's backoff.
     fn start_again(&self, container: &Arc<Container>) {
         {
             let mut record = container.record();
             record.state.status = ContainerStatus::Restarting;
-            // The policy has decided, so an earlier stop by the user no longer counts.
+            // The policy overrides any earlier manual stop.
             record.stopped_by_user = false;
         }
         container.life.send_modify(|life| life.restarting = true);
         self.schedule_restart(container, Duration::ZERO);
     }
 
-    /// Removes everything that belongs to no record.
+    /// Removes directories, monitors and root file systems that have no container record.
     async fn sweep(&self, known: &BTreeSet<String>) -> Result<()> {
         init_layer::sweep(&self.context.config.data_dir.join("places"))?;
         for name in names(&self.context.config.data_dir.join("containers"))? {
@@ -278,15 +277,14 @@ impl Containers {
     }
 
     fn unmount_below(&self, dir: &Path) {
-        // Shared memory of a container that was being removed when the daemon died. Usually there is none.
+        // A crash during container removal can leave its shared memory mounted.
         let shm = dir.join("shm");
         if shm.exists() {
             let _ = gantry_linux::mount::unmount(&shm);
         }
     }
 
-    /// Ends a container that has a monitor but no record (because it was being removed), and removes its
-    /// folder.
+    /// Kills a container whose monitor outlived an interrupted removal, and deletes its run directory.
     async fn end_stray(&self, dir: &Path) -> Result<()> {
         if let Some(launched) = run::find(dir).await {
             let _ = launched.run.signal(crate::signal::KILL);
@@ -296,7 +294,7 @@ impl Containers {
     }
 }
 
-/// Whether an exit status belongs to a run whose end is not in the record.
+/// Returns whether the exit status is newer than the record.
 fn is_unrecorded_exit(record: &Record, status: &ExitStatus) -> bool {
     match (record.state.finished_at, status.finished_at.parse::<Timestamp>()) {
         (Some(recorded), Ok(finished)) => finished > recorded,

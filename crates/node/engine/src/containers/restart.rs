@@ -1,4 +1,4 @@
-//! Restart policies: whether to start an ended container again, and after which pause.
+//! Restart policies and backoff.
 
 use crate::error::{Result, parameter};
 use gantry_model::container::RestartPolicy;
@@ -6,25 +6,25 @@ use std::time::Duration;
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
-/// A run of at least this length counts as a success, and resets the pause.
+/// Minimum run time after which the backoff resets.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
 
-/// The data about an ended run that a restart depends on.
+/// Inputs to the restart decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RunOutcome {
-    /// Exit code.
+    /// Exit code of the process.
     pub code: i32,
-    /// Whether the user stopped it.
+    /// Whether the container was stopped manually.
     pub by_user: bool,
     /// Number of consecutive restarts so far.
     pub restarts: u32,
-    /// How long it ran.
+    /// Duration of the run.
     pub ran: Duration,
-    /// The pause before the last restart.
+    /// Delay before the previous restart.
     pub last_pause: Option<Duration>,
 }
 
-/// The pause before the next start; `None` if the container is not started again.
+/// Returns the restart delay, or `None` if the container should not be restarted.
 pub(crate) fn decide(policy: RestartPolicy, ended: RunOutcome) -> Option<Duration> {
     if ended.by_user || !wants(policy, ended) {
         return None;
@@ -44,7 +44,7 @@ fn wants(policy: RestartPolicy, ended: RunOutcome) -> bool {
     }
 }
 
-/// Whether to start a container that does not run when the engine opens.
+/// Returns whether a stopped container should be started when the engine opens.
 pub(crate) fn at_open(policy: RestartPolicy, stopped_by_user: bool, was_running: bool, code: i32) -> bool {
     match policy {
         RestartPolicy::No => false,
@@ -54,7 +54,7 @@ pub(crate) fn at_open(policy: RestartPolicy, stopped_by_user: bool, was_running:
     }
 }
 
-/// Refuses a policy for a container with auto-remove, because nothing would be left to start again.
+/// Rejects a restart policy combined with auto-remove.
 pub(crate) fn check(policy: RestartPolicy, auto_remove: bool) -> Result<()> {
     if auto_remove && policy != RestartPolicy::No {
         return Err(parameter("can't create 'AutoRemove' container with restart policy"));

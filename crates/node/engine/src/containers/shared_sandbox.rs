@@ -1,7 +1,8 @@
-//! Berths: sandboxes with listening sockets that containers have one after the other, or side by side.
+//! Shared sandboxes: network namespaces with listening sockets, used by successive or concurrent containers.
 //!
-//! A berth has no record. It follows from its containers: it lasts while one of them runs, or waits for its first start.
-//! The engine holds the sockets, and so does the monitor of each container. The next engine takes them from there.
+//! A shared sandbox has no record. It exists while any of its containers is running or waiting for its first
+//! start. Both the engine and each container's monitor hold the sockets, so a restarted engine can recover
+//! them from the monitors.
 
 use super::Containers;
 use crate::container::Container;
@@ -26,10 +27,10 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The berths of one engine.
+/// The engine's shared sandboxes.
 #[derive(Debug, Default)]
 pub(super) struct SharedSandboxes {
-    /// One container at a time enters or leaves a berth.
+    /// Serializes joining and leaving each sandbox.
     locks: Locks,
     open: Mutex<BTreeMap<SandboxId, SandboxState>>,
 }
@@ -37,12 +38,13 @@ pub(super) struct SharedSandboxes {
 #[derive(Debug, Default)]
 struct SandboxState {
     sockets: BTreeMap<Port, Arc<OwnedFd>>,
-    /// The containers that start or run in it, with the ports of their sockets.
+    /// Starting or running containers and the ports that each listens on.
     users: BTreeMap<ContainerId, BTreeSet<Port>>,
 }
 
 impl SandboxState {
-    /// Closes the sockets that its users don't want. Without a user they all stay: connections wait for the next one.
+    /// Closes sockets that no container uses. An empty sandbox keeps all its sockets so that connections
+    /// queue for the next container.
     fn close_unwanted(&mut self) {
         let Self { sockets, users } = self;
         sockets.retain(|port, _| users.is_empty() || users.values().any(|ports| ports.contains(port)));
@@ -61,7 +63,7 @@ impl SharedSandboxes {
         open.close_unwanted();
     }
 
-    /// The socket of a port. `make` is asked only if the berth has none.
+    /// Returns the socket for `port`, calling `make` if the sandbox does not have one yet.
     fn socket(
         &self,
         shared_sandbox: &SharedSandbox,
@@ -78,7 +80,7 @@ impl SharedSandboxes {
 }
 
 impl Containers {
-    /// Enters a container that starts into its berth. Returns the sandbox, which is made if this is the first one.
+    /// Adds a starting container to its shared sandbox, creating the sandbox if necessary.
     pub(super) async fn enter_shared_sandbox(
         &self,
         container: &Container,
@@ -94,7 +96,8 @@ impl Containers {
         }
     }
 
-    /// The sockets of a container that starts, with their names. `netns` is its network namespace; `None`: the host's.
+    /// Returns the named listening sockets for a starting container. `netns` is its network namespace, or
+    /// `None` for the host's.
     pub(super) async fn sockets_of(
         &self,
         container: &Container,
@@ -103,16 +106,14 @@ impl Containers {
     ) -> Result<Vec<NamedSocket>> {
         let runtime = container.record().spec.runtime.clone();
         if !matches!(self.context.runtime_choice(&runtime)?, RuntimeChoice::Own { .. }) {
-            return Err(parameter(format!(
-                "the runtime {runtime} can't give listening sockets to a container"
-            )));
+            return Err(parameter(format!("runtime {runtime} cannot pass listening sockets to a container")));
         }
         let _alone = self.shared_sandboxes.locks.acquire(shared_sandbox.id.as_str()).await;
         self.shared_sandboxes.enter(container, shared_sandbox);
         let (shared_sandboxes, shared_sandbox) = (Arc::clone(&self.shared_sandboxes), shared_sandbox.clone());
         let give = move |port: Port, shared_sandbox: &SharedSandbox| {
             let socket = shared_sandboxes.socket(shared_sandbox, port, || bind(port, netns.as_deref()))?;
-            // Also if it listens already: the last program may have shut it down.
+            // Always call listen, since the previous process may have shut the socket down.
             if port.protocol == Transport::Tcp {
                 rustix::net::listen(&*socket, i32::MAX)?;
             }
@@ -120,7 +121,7 @@ impl Containers {
         };
         blocking("opening sockets", move || {
             let failed = |port, error| Error::Sandbox {
-                operation: format!("listen at port {port}"),
+                operation: format!("listen on port {port}"),
                 source: Box::new(error),
             };
             let named = shared_sandbox.sockets.iter().map(|one| match give(one.port, &shared_sandbox) {
@@ -132,7 +133,8 @@ impl Containers {
         .await
     }
 
-    /// Takes a container out of its berth, after its run or its removal. The last one removes the berth.
+    /// Detaches an exited or removed container from its shared sandbox, and removes the sandbox if it is no
+    /// longer needed.
     pub(super) async fn leave_shared_sandbox(&self, container: &Container) {
         let Some(shared_sandbox) = container.record().spec.shared_sandbox.clone() else { return };
         let _alone = self.shared_sandboxes.locks.acquire(shared_sandbox.id.as_str()).await;
@@ -153,12 +155,12 @@ impl Containers {
             tracing::warn!(
                 shared_sandbox = %shared_sandbox.id,
                 error = error.full_message(),
-                "remove network sandbox"
+                "failed to remove network sandbox"
             );
         }
     }
 
-    /// Finds the berth of a container that an earlier engine has started.
+    /// Recovers a running container's shared sandbox after an engine restart.
     pub(super) fn recover_shared_sandbox(&self, container: &Container) {
         let Some(shared_sandbox) = container.record().spec.shared_sandbox.clone() else { return };
         self.shared_sandboxes.enter(container, &shared_sandbox);
@@ -167,7 +169,7 @@ impl Containers {
             if let Err(error) =
                 self.shared_sandboxes.socket(&shared_sandbox, one.port, || from_monitor(&dir, number))
             {
-                tracing::warn!(container = container.id.short(), port = %one.port, %error, "take a socket back");
+                tracing::warn!(container = container.id.short(), port = %one.port, %error, "failed to recover socket");
             }
         }
     }
@@ -182,7 +184,8 @@ fn bind(port: Port, netns: Option<&Path>) -> io::Result<OwnedFd> {
     }
 }
 
-/// A descriptor of the monitor in a folder. The container's own can't be trusted: its program may have replaced them.
+/// Duplicates a file descriptor from the monitor in `dir`. The container's copy is untrusted, since its
+/// process may have replaced it.
 fn from_monitor(dir: &Path, number: i32) -> io::Result<OwnedFd> {
     let connection = std::os::unix::net::UnixStream::connect(dir.join(ATTACH_SOCKET))?;
     let monitor = rustix::net::sockopt::socket_peercred(&connection)?.pid;

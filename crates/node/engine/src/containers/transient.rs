@@ -1,5 +1,5 @@
-//! A process on a root file system that does not belong to a container. It has no name, no record and no log.
-//! Builders run their steps in this way. If the engine dies, the next one removes the rest when it opens.
+//! Transient processes, which run on a caller-provided rootfs without a name, record or log. The builder uses
+//! them for build steps. Leftovers from a crash are removed on the next engine start.
 
 use super::create::{check, new_id};
 use super::endpoints::memberships;
@@ -17,31 +17,30 @@ use gantry_model::container::Spec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The request for such a process.
+/// A request to run a transient process.
 #[derive(Debug, Clone, Default)]
 pub struct TransientRequest {
-    /// The process and its environment. The caller must have merged the image's configuration. Mounts may be
-    /// binds and tmpfs.
+    /// The process spec, already merged with the image configuration. Supports bind and tmpfs mounts.
     pub spec: Spec,
     /// The root file system. Its writable layer belongs to the caller, and is kept.
     pub rootfs: Rootfs,
-    /// Whether the caller sends input.
+    /// Whether to attach stdin.
     pub stdin: bool,
-    /// Files that it gets in memory.
+    /// Files to inject from a tmpfs.
     pub files: Vec<InjectedFile>,
 }
 
-/// A running process. Dropping this kills it.
+/// A running transient process. Killed on drop.
 #[derive(Debug)]
 pub struct Transient {
-    /// Its input and output.
+    /// The process's input and output streams.
     pub attachment: Attachment,
     container: Arc<Container>,
     cgroup: String,
 }
 
 impl Transient {
-    /// Waits for its end. When this returns, its network and its mounts have been removed.
+    /// Waits until the process has exited and its network and mounts have been removed.
     pub fn done(&self) -> impl Future<Output = Exit> + Send + use<> {
         let life = self.container.life.subscribe();
         async move {
@@ -49,17 +48,17 @@ impl Transient {
         }
     }
 
-    /// Whether it has run into its `pids_limit`.
+    /// Returns whether the process has hit its `pids_limit`.
     pub fn was_refused_a_fork(&self) -> bool {
         crate::devices::cgroup(&self.cgroup).is_ok_and(|group| group.refused_forks() > 0)
     }
 
-    /// Kills it with all processes that it has started.
+    /// Kills the process and all its descendants.
     pub fn kill(&self) {
         if let Some(run) = self.container.run()
             && let Err(error) = run.signal(signal::KILL)
         {
-            tracing::warn!(pid = run.pid, %error, "kill a process that nobody waits for");
+            tracing::warn!(pid = run.pid, %error, "failed to kill transient process");
         }
     }
 }
@@ -71,30 +70,34 @@ impl Drop for Transient {
 }
 
 impl Containers {
-    /// Runs a process on a root file system.
+    /// Starts a transient process on the given rootfs.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spec is invalid or the files, network, mounts or process cannot be set up.
     pub async fn run_transient(&self, request: TransientRequest) -> Result<Transient> {
         let this = self.clone();
-        // A caller that disconnects must not leave a half-made process.
+        // Cancellation must not leave a partially created process.
         let running = gantry_task::spawn(async move { this.begin_transient(request).await });
         running.await.map_err(|_| crate::error::Error::Cancelled("starting a process"))?
     }
 
     async fn begin_transient(&self, request: TransientRequest) -> Result<Transient> {
         let mut spec = request.spec;
-        // The output belongs to the caller, not to the daemon's receiver.
+        // Output is sent to the caller, not to the daemon's default log driver.
         "none".clone_into(&mut spec.log.driver);
         self.complete(&mut spec, &mut Vec::new())?;
         check(&spec)?;
         spec.open_stdin = request.stdin;
         spec.stdin_once = true;
-        // Its end does not wait for the disk: the caller decides what becomes of the files.
+        // Skip the disk sync on exit. The caller decides whether to persist the files.
         spec.auto_remove = true;
         let networks = memberships(&spec.network, &BTreeMap::new(), &spec.mac_address, |reference| {
             self.sandboxes.network(reference)
         })?;
         let mounts = mounts::plan(&spec, Vec::new())?;
         let tty = spec.tty;
-        // Another process may have run on the same folders.
+        // An earlier process may have used the same overlay directories.
         let has_run = true;
         let mut record = Record { networks, mounts, has_run, ..Record::new(new_id()?, String::new(), spec) };
         let id = record.id.clone();
@@ -126,9 +129,9 @@ impl Containers {
             };
             let status = told.or_else(|| read_exit(&run.dir));
             let status = status.unwrap_or_else(|| {
-                // Without a monitor, nobody else would end the process.
+                // The monitor died, so nothing else would kill the process.
                 let _ = run.signal(signal::KILL);
-                lost("its monitor died, so it was killed")
+                lost("the process was killed because its monitor died")
             });
             this.after_run(&watched).await;
             this.clear_transient(watched.id.clone()).await;
@@ -160,7 +163,7 @@ impl Containers {
         Ok((self.launch(container).await?, ends))
     }
 
-    /// Removes the engine's own files for an ended process.
+    /// Removes the engine's files for an exited transient process.
     async fn clear_transient(&self, id: gantry_model::id::ContainerId) {
         let (this, short) = (self.clone(), id.short().to_owned());
         let cleared = blocking("removing a process's files", move || {
@@ -169,7 +172,7 @@ impl Containers {
             run.and(dir).and(this.remove_files(&id))
         });
         if let Err(error) = cleared.await {
-            tracing::warn!(process = short, error = error.full_message(), "remove the files of a process");
+            tracing::warn!(process = short, error = error.full_message(), "failed to remove process files");
         }
     }
 }

@@ -1,7 +1,7 @@
-//! The user namespace of a container. It is made before the network namespace, which then belongs to it.
+//! Container user namespaces. The user namespace is created first so that it owns the network namespace.
 //!
-//! Layers, volumes and the engine's files keep their owners on the disk, and are shown through id-mapped mounts. Paths of the
-//! host are not: there the container is the stranger that it is meant to be.
+//! Layers, volumes and engine-managed files keep their on-disk ownership and are exposed through ID-mapped
+//! mounts. Host paths are deliberately not mapped, so the container accesses them as an unprivileged user.
 
 use super::Containers;
 use crate::config::RuntimeKind;
@@ -31,13 +31,14 @@ pub(super) struct UserNs {
 }
 
 impl UserNs {
-    /// Where other processes find it, as long as this lives.
+    /// Returns a /proc path through which other processes can open the namespace while `self` is alive.
     pub fn path(&self) -> PathBuf {
         format!("/proc/{}/fd/{}", std::process::id(), self.namespace.as_raw_fd()).into()
     }
 }
 
-/// The container with which this one shares a namespace. The kernel insists most on the first ones.
+/// Returns the container whose namespaces `spec` joins. PID and IPC take precedence over network, because the
+/// kernel is stricter about their ownership.
 fn namespace_peer(spec: &Spec) -> Option<&str> {
     match (&spec.pid, &spec.ipc, &spec.network) {
         (PidMode::Container(other), ..) | (_, Some(IpcMode::Container(other)), _) => Some(other),
@@ -47,7 +48,7 @@ fn namespace_peer(spec: &Spec) -> Option<&str> {
 }
 
 impl Containers {
-    /// Whether a container gets a user namespace. The caller must hold no record's lock.
+    /// Returns whether a container runs in a user namespace. The caller must not hold any record lock.
     pub(super) fn is_shifted(&self, spec: &Spec) -> bool {
         match spec.users {
             UserNamespace::Usual => {
@@ -59,14 +60,16 @@ impl Containers {
         }
     }
 
-    /// The host's root must not get into the namespaces of such a container, unless the user asks for that.
+    /// Returns whether the referenced container has a user namespace. Host root must not join its namespaces
+    /// unless explicitly requested.
     fn has_own_users(&self, reference: &str) -> bool {
         let Ok(other) = self.index.find(reference) else { return false };
         let is_private = other.record().spec.users == UserNamespace::Private;
         is_private || self.context.claims.root_of(&other.id).is_some()
     }
 
-    /// Gives ids to a container that wants its own, and has none yet. The record has them before any file can.
+    /// Allocates an ID range for a `--userns private` container that has none yet. The range is persisted
+    /// before any file can use it.
     pub(super) async fn choose_ids(&self, container: &Container) -> Result<()> {
         let record = container.record().clone();
         if record.spec.users != UserNamespace::Private
@@ -78,22 +81,22 @@ impl Containers {
         let all = self.index.all();
         let (id, name) = (&record.id, record.name.as_str());
         let mut taken: BTreeSet<u32> = all.iter().filter_map(|other| other.record().private_root).collect();
-        // The claims know what others have chosen since.
+        // Claims also cover ranges allocated since the records were read.
         let root = self.context.claims.add((id, name), &self.context.run_dir(id), |own, others| {
             taken.extend(others.iter().filter_map(|other| other.root));
             Ok(*own.root.insert(ids::unused(id.as_str(), &taken)?))
         })?;
         container.record().private_root = Some(root);
-        // A process without a name has no record on the disk.
+        // Transient processes have no name and are not persisted.
         if name.is_empty() { Ok(()) } else { self.index.save(container).await }
     }
 
-    /// Refuses what a user namespace can't have.
+    /// Rejects settings that are incompatible with user namespaces.
     pub(super) fn check_users(&self, spec: &Spec) -> Result<()> {
         let runtime = self.context.config.runtimes.get(&spec.runtime);
         let wish = match () {
             () if !self.is_shifted(spec) => return Ok(()),
-            () if !userns::is_initial() => "an engine without root".to_owned(),
+            () if !userns::is_initial() => "rootless mode".to_owned(),
             () if spec.security.privileged => "privileged mode".to_owned(),
             () if spec.network == NetworkMode::Host => "the host's network namespace".to_owned(),
             () if spec.shared_sandbox.is_some() => "a network namespace with listening sockets".to_owned(),
@@ -108,18 +111,20 @@ impl Containers {
         )))
     }
 
-    /// Makes the user namespace of a run, or opens that of its companion. Blocks.
+    /// Creates the user namespace for a run, or opens that of the container being joined. Blocking.
     pub(super) fn begin_users(&self, record: &Record) -> Result<UserNs> {
         self.check_users(&record.spec)?;
         let joined = namespace_peer(&record.spec).map(|other| self.users_of(other)).transpose()?;
         let (id, remap) = (&record.id, self.context.config.remap.as_ref());
         let given = joined.as_ref().map(|users| users.shift.clone()).or(record.private_root.map(ids::block));
-        // Only a companion that has changed since leaves none.
+        // The mapping can only be missing if the joined container changed in the meantime.
         let shift = given
             .or_else(|| remap.cloned())
-            .ok_or_else(|| parameter("find ids for a user namespace: there are none"))?;
+            .ok_or_else(|| parameter("no ID mapping is available for the user namespace"))?;
         if record.spec.users == UserNamespace::Private && Some(&shift) == remap {
-            return Err(parameter("--userns private can't join a container that has the ids of all others"));
+            return Err(parameter(
+                "--userns private cannot join a container that uses the daemon-wide ID mapping",
+            ));
         }
         self.context.claims.add((id, &record.name), &self.context.run_dir(id), |own, _| {
             own.root = shift.outside((0, 0)).map(|(uid, _)| uid);
@@ -128,7 +133,7 @@ impl Containers {
         make_bind_sources(record, &shift)?;
         let namespace = match joined {
             Some(users) => users.namespace,
-            None => shift.namespace().map_err(io("make a user namespace for", record.id.short()))?,
+            None => shift.namespace().map_err(io("create a user namespace for", record.id.short()))?,
         };
         Ok(UserNs { shift, namespace })
     }
@@ -139,20 +144,20 @@ impl Containers {
         let run = other.run().ok_or_else(ended)?;
         let opened = namespace::of_process(run.pid, Namespaces::USER)
             .and_then(|namespace| Ok((namespace, IdMap::of_process(run.pid)?)));
-        // Otherwise the pid may be that of another process.
+        // If the process has exited, its PID may have been reused.
         if run.has_ended() {
             return Err(ended().into());
         }
         match opened.map_err(io("open the user namespace of", other.id.short()))? {
             (namespace, Some(shift)) => Ok(UserNs { shift, namespace }),
             (_, None) => Err(parameter(format!(
-                "join container {}: it has no user namespace, so this one needs --userns=host",
+                "cannot join container {}: it has no user namespace; use --userns=host",
                 other.id.short()
             ))),
         }
     }
 
-    /// Puts a configuration into a user namespace. Blocks.
+    /// Adapts an OCI spec to run in a user namespace. Blocking.
     pub(super) fn shift(
         &self,
         record: &Record,
@@ -180,11 +185,11 @@ impl Containers {
         Ok(())
     }
 
-    /// Whether the files of a mount are the engine's or the builder's, and not the host's.
+    /// Returns whether a mount's source is managed by the engine or builder rather than being a host path.
     fn is_own(&self, record: &Record, mount: &ContainerMount, source: &Path) -> bool {
         match &mount.source {
             MountSource::Volume { name, .. } => self.volumes.is_plain(name),
-            // A builder's step gets overlays whose layers are already shifted.
+            // The overlays of a build step already have ID-mapped layers.
             MountSource::Bind { .. } => {
                 record.is_transient()
                     && rustix::fs::statfs(source).is_ok_and(|stat| stat.f_type != OVERLAYFS_MAGIC)
@@ -194,22 +199,22 @@ impl Containers {
     }
 }
 
-/// Refuses ids that the user namespace lacks. The kernel would only call them invalid.
+/// Rejects unmapped UIDs and GIDs with a clearer error than the kernel's `EINVAL`.
 fn check_ids(user: &oci::User, shift: &IdMap) -> Result<()> {
     let groups = user.additional_gids.iter().chain([&user.gid]).map(|gid| ("group", *gid, &shift.gids));
     for (kind, id, ranges) in std::iter::once(("user", user.uid, &shift.uids)).chain(groups) {
-        // The ranges follow each other from 0 on.
+        // The ranges are contiguous and start at 0.
         let last = ranges.iter().map(|(first, _, count)| first + (count - 1)).max().unwrap_or(0);
         if id > last {
             return Err(parameter(format!(
-                "become {kind} {id}: the user namespace has only the ids 0 to {last}"
+                "cannot run as {kind} {id}: the user namespace only maps IDs 0 to {last}"
             )));
         }
     }
     Ok(())
 }
 
-/// A folder of the host that is made for the container belongs to its root, who could not write there otherwise.
+/// Creates missing bind sources, owned by the container's root user so that it can write to them.
 fn make_bind_sources(record: &Record, shift: &IdMap) -> Result<()> {
     let (uid, gid) = shift.outside((0, 0)).unzip();
     for mount in &record.mounts {
@@ -223,13 +228,14 @@ fn make_bind_sources(record: &Record, shift: &IdMap) -> Result<()> {
     Ok(())
 }
 
-/// A copy of a file in memory, beside it. Linux maps the ids of a tmpfs only since 6.3.
+/// Creates a sibling copy of an injected file with remapped ownership. ID-mapped tmpfs mounts require Linux
+/// 6.3.
 fn shifted_copy(path: &Path, shift: &IdMap) -> Result<PathBuf> {
     let copy = path.with_extension("shifted");
-    let about = path.metadata().map_err(io("look at", path))?;
+    let about = path.metadata().map_err(io("stat", path))?;
     let (uid, gid) = shift.outside((about.uid(), about.gid())).ok_or_else(|| {
         parameter(format!(
-            "give a file to {}:{}: the user namespace has no such ids",
+            "cannot set file owner to {}:{}: the IDs are not mapped in the user namespace",
             about.uid(),
             about.gid()
         ))
@@ -238,6 +244,6 @@ fn shifted_copy(path: &Path, shift: &IdMap) -> Result<PathBuf> {
         if about.is_dir() { std::fs::create_dir_all(&copy) } else { std::fs::copy(path, &copy).map(drop) };
     made.and_then(|()| std::os::unix::fs::chown(&copy, Some(uid), Some(gid)))
         .and_then(|()| std::fs::set_permissions(&copy, about.permissions()))
-        .map_err(io("make", &copy))?;
+        .map_err(io("create", &copy))?;
     Ok(copy)
 }

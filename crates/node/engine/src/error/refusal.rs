@@ -1,15 +1,16 @@
-//! Valid requests that the engine refuses. Where Docker has a sentence for a case, this is its sentence, because clients look for it.
+//! Errors for well-formed requests that the engine rejects. Docker's wording is used where it exists, because
+//! clients match on it.
 
 use gantry_model::id::ContainerId;
 use std::path::PathBuf;
 
-/// The state of an object does not allow a request.
+/// A request conflicts with the current state of an object.
 #[derive(Debug, thiserror::Error)]
 pub enum Conflict {
-    /// A container has this id.
-    #[error("container {0} exists already")]
+    /// A container with this ID already exists.
+    #[error("container {0} already exists")]
     ContainerExists(ContainerId),
-    /// The container waits for its next start.
+    /// The container is waiting to be restarted.
     #[error("Container {0} is restarting, wait until the container is running")]
     Restarting(ContainerId),
     /// The container is paused.
@@ -18,166 +19,167 @@ pub enum Conflict {
     /// The container is not paused.
     #[error("Container {0} is not paused")]
     NotPaused(ContainerId),
-    /// A container that is removed at its end cannot start again.
+    /// A restart policy cannot be combined with auto-remove.
     #[error("Restart policy cannot be updated because AutoRemove is enabled for the container")]
     RestartWithAutoRemove,
-    /// Only a running container has namespaces.
+    /// The container whose namespace was requested is not running.
     #[error("cannot join {what} of a non running container: {other}")]
     JoinStopped {
-        /// The namespace.
+        /// Namespace type.
         what: String,
-        /// The container that does not run.
+        /// ID of the stopped container.
         other: ContainerId,
     },
     /// The container does not share its IPC namespace.
     #[error("cannot join IPC of container {0}: non-shareable IPC: start it with --ipc shareable")]
     PrivateIpc(ContainerId),
-    /// A linked container does not run.
+    /// A linked container is not running.
     #[error("Cannot link to a non running container: /{child} AS /{parent}/{alias}")]
     LinkStopped {
-        /// Its name.
+        /// Name of the link target.
         child: String,
-        /// Name of the container that has the link.
+        /// Name of the container that declares the link.
         parent: String,
-        /// Name of the link.
+        /// Link alias.
         alias: String,
     },
-    /// A user's container names that of an administrator.
-    #[error("container {0} is an administrator's, so it shares nothing with this one")]
+    /// A user's container references an administrator's container.
+    #[error("cannot share resources with container {0}: it belongs to an administrator")]
     Administrators(String),
-    /// A request names an object of another owner.
-    #[error("{kind} {name} belongs to somebody else: it lacks the label {label}")]
+    /// The request references an object with a different owner.
+    #[error("{kind} {name} belongs to another owner: it lacks the label {label}")]
     SomebodyElses {
-        /// `container`, `volume` or `image`.
+        /// Object type: `container`, `volume` or `image`.
         kind: &'static str,
-        /// Its name.
+        /// Object name.
         name: String,
-        /// The label of the request, as `KEY=VALUE`.
+        /// The required label, as `KEY=VALUE`.
         label: String,
     },
-    /// An exec starts only once.
+    /// The exec instance has already been started.
     #[error("exec command {exec} {}", if *has_ended { "has already run" } else { "is already running" })]
     ExecStarted {
-        /// Its id.
+        /// Exec ID.
         exec: String,
-        /// Whether its process has ended.
+        /// Whether the process has exited.
         has_ended: bool,
     },
-    /// The exec has no process.
+    /// The exec instance is not running.
     #[error("exec {0} is not running")]
     ExecNotRunning(String),
-    /// A sandbox has this id.
-    #[error("sandbox {0} exists already")]
+    /// A sandbox with this ID already exists.
+    #[error("sandbox {0} already exists")]
     SandboxExists(String),
-    /// The sandbox holds a container.
-    #[error("remove sandbox {sandbox}: container {container} runs in it")]
+    /// A container is still using the sandbox.
+    #[error("cannot remove sandbox {sandbox}: it is used by container {container}")]
     SandboxInUse {
-        /// Its id.
+        /// Sandbox ID.
         sandbox: String,
-        /// One of its containers.
+        /// One of the containers in the sandbox.
         container: String,
     },
-    /// A volume has this name.
+    /// A volume with this name already exists.
     #[error("create {0}: conflict: volume already exists")]
     VolumeExists(String),
-    /// The volume of this name has another driver.
+    /// The volume already exists with a different driver.
     #[error("create {name}: conflict: volume already exists with driver {driver}")]
     VolumeDriver {
-        /// The volume.
+        /// Volume name.
         name: String,
-        /// Its driver.
+        /// Driver of the existing volume.
         driver: String,
     },
-    /// The volume of this name has other options.
+    /// The volume already exists with different options.
     #[error("create {0}: conflict: volume already exists but specified options are different")]
     VolumeOptions(String),
-    /// A move has fenced the volume, or has reserved its name.
-    #[error("volume {0} is moving between nodes. See `gantry volume ls --cluster`")]
+    /// A volume move has fenced the volume or reserved its name.
+    #[error("volume {0} is moving between nodes; see `gantry volume ls --cluster`")]
     VolumeMoving(String),
-    /// The final pass of a move could miss a write.
-    #[error("volume {0} is still in use by a container, a backup or `cp`. Move it when that has ended")]
+    /// The volume is in use, so the final pass of a move could miss writes.
+    #[error("volume {0} is still in use by a container, a backup or `cp`; retry when it is no longer in use")]
     MoveInUse(String),
-    /// The target of a move has another volume with the name.
-    #[error("this node already has a volume {0}. If you do not need that one, remove it")]
+    /// The destination node already has a different volume with this name.
+    #[error("this node already has a volume {0}; remove it if it is no longer needed")]
     MoveOccupied(String),
-    /// The target of a move has lost its copy.
-    #[error("the copy of volume {0} is gone from this node")]
+    /// The destination node has lost its copy of the volume being moved.
+    #[error("the copy of volume {0} no longer exists on this node")]
     MoveIncomplete(String),
-    /// A backup would replace files that containers use.
-    #[error("restore volume {volume}: containers use it, remove them first: {}", users.join(", "))]
+    /// Restoring a backup would replace files that containers are using.
+    #[error("cannot restore volume {volume}: it is in use; remove its containers first: {}", users.join(", "))]
     RestoreInUse {
-        /// The volume.
+        /// Volume name.
         volume: String,
-        /// Short ids of the containers.
+        /// Short IDs of the containers that use the volume.
         users: Vec<String>,
     },
-    /// The volume is not a plain folder of the engine.
+    /// The volume is not a plain local directory.
     #[error(
-        "restore volume {0}: a volume of a plug-in or with options can't be replaced in one step: restore a new one, and copy from that"
+        "cannot restore volume {0}: volumes with a plugin driver or options cannot be replaced atomically; \
+         restore to a new volume and copy from there"
     )]
     RestoreNotLocal(String),
     /// The volume is not empty.
-    #[error("restore volume {0}: it has files; --force replaces them")]
+    #[error("cannot restore volume {0}: it is not empty; use --force to replace its contents")]
     RestoreOccupied(String),
-    /// Tasks have reserved the devices that would meet a request.
+    /// The matching devices are reserved by tasks.
     #[error("the requested devices are reserved: {}", holders(held))]
     DevicesReserved {
-        /// Each holder, and its device.
+        /// Pairs of container name and reserved device.
         held: Vec<(String, String)>,
     },
     /// A device that is in use cannot be reserved.
-    #[error("reserve the device {device}: {holder} uses it")]
+    #[error("cannot reserve device {device}: it is used by {holder}")]
     DeviceInUse {
-        /// Its name.
+        /// Device name.
         device: String,
-        /// Its user.
+        /// Name of the container that uses the device.
         holder: String,
     },
-    /// A plug-in has this name.
+    /// A plugin with this name already exists.
     #[error("plugin {0} already exists")]
     PluginExists(String),
-    /// The plug-in is enabled.
+    /// The plugin is already enabled.
     #[error("plugin {0} is already enabled")]
     PluginEnabled(String),
-    /// The plug-in is disabled.
+    /// The plugin is already disabled.
     #[error("plugin {0} is already disabled")]
     PluginDisabled(String),
-    /// An enabled plug-in cannot be changed.
-    #[error("{operation} plugin {name}: it is enabled; disable it first")]
+    /// An enabled plugin cannot be modified.
+    #[error("cannot {operation} plugin {name}: it is enabled; disable it first")]
     PluginInService {
-        /// The change.
+        /// The requested operation.
         operation: &'static str,
-        /// The plug-in.
+        /// Plugin name.
         name: String,
     },
-    /// `criu check` fails.
-    #[error("{} does not work here (install one that knows this kernel, or name it with `gantry daemon --criu`): {said}", criu.display())]
+    /// `criu check` failed.
+    #[error("{} does not work on this node (install a version that supports this kernel, or set its path with `gantry daemon --criu`): {said}", criu.display())]
     CriuUnusable {
-        /// The program.
+        /// Path of the `criu` executable.
         criu: PathBuf,
-        /// Its last line.
+        /// Last line of CRIU's error output.
         said: String,
     },
-    /// The criu of an earlier move has not ended.
-    #[error("criu is still at work in container {container}")]
+    /// CRIU is still running from an earlier migration.
+    #[error("criu is still running for container {container}")]
     CriuAtWork {
-        /// Its id.
+        /// Container ID.
         container: String,
-        /// Why its lock cannot be taken.
+        /// The error from locking the hold file.
         source: std::fs::TryLockError,
     },
-    /// The runtime cannot save the container as it is.
+    /// The runtime failed to checkpoint the container.
     #[error("{said}")]
     Checkpoint {
-        /// The runtime's last line, which names the container.
+        /// Last line of the runtime's error output, which names the container.
         said: String,
     },
-    /// The disk has no room for the files of a move.
-    #[error("the container has written files of {} MiB, holes included: a move needs four times that, and {} MiB are free", size >> 20, free >> 20)]
+    /// There is not enough disk space for a live migration.
+    #[error("not enough disk space: the writable layer is {} MiB including sparse regions, and migration needs four times that, but only {} MiB is free", size >> 20, free >> 20)]
     NoSpaceToMigrate {
-        /// Bytes that the container has written.
+        /// Apparent size of the writable layer in bytes.
         size: u64,
-        /// Free bytes.
+        /// Free disk space in bytes.
         free: u64,
     },
 }
@@ -186,34 +188,38 @@ fn holders(held: &[(String, String)]) -> String {
     held.iter().map(|(holder, device)| format!("{holder} has {device}")).collect::<Vec<_>>().join(", ")
 }
 
-/// An object never allows a request.
+/// An operation that is never allowed on the target object.
 #[derive(Debug, thiserror::Error)]
 pub enum Forbidden {
-    /// Nothing can be copied to a read-only root or mount.
+    /// The copy destination is on a read-only rootfs or mount.
     #[error("container rootfs is marked read-only")]
     ReadOnlyRoot,
     /// The container has no network namespace of its own.
     #[error(
-        "container sharing network namespace with another container or host cannot be connected to any other network"
+        "container sharing network namespace with another container or host cannot be connected to any \
+         other network"
     )]
     SharedNetwork,
-    /// The network `none` stands alone.
+    /// The `none` network cannot be combined with other networks.
     #[error(
         "container cannot be connected to multiple networks with one of the networks in private (none) mode"
     )]
     NoneWithOthers,
-    /// The network `host` is chosen at creation.
+    /// Host networking cannot be changed after the container is created.
     #[error("container cannot be disconnected from host network or connected to host network")]
     HostNetwork,
-    /// The container is not in the network.
+    /// The container is not connected to the network.
     #[error("container {container} is not connected to network {network}")]
     NotConnected {
-        /// The container.
+        /// Container ID.
         container: ContainerId,
-        /// The network in the request.
+        /// Network name or ID, as given in the request.
         network: String,
     },
-    /// The networks belong to a berth, which several containers share.
-    #[error("container {0} passes its networks on with its listening sockets: update its service instead")]
+    /// The container's networks belong to a shared sandbox.
+    #[error(
+        "cannot change the networks of container {0}: they are handed over with its listening sockets; \
+         update its service instead"
+    )]
     SharedSandbox(String),
 }

@@ -1,17 +1,17 @@
-//! The last events, as text in a few large blocks.
+//! Stores recent events as JSON in a few large blocks.
 //!
-//! An event has a dozen small strings. If each of a thousand events kept them, they would lie scattered among the
-//! memory of the requests that caused them, and the allocator could not return that memory to the kernel.
+//! Each event has about a dozen small strings. Retaining those for 1,000 events would fragment the heap and
+//! prevent the allocator from returning memory to the kernel.
 
 use super::Event;
 use std::collections::VecDeque;
 
-/// How many events late subscribers can still get.
+/// Number of past events available to new subscribers.
 pub(super) const MAX_EVENTS: usize = 1000;
-/// Size of a block. A larger event has a block of its own.
+/// Block size in bytes. A larger event gets its own block.
 const BLOCK_SIZE: usize = 64 * 1024;
 
-/// The last thousand events.
+/// The most recent [`MAX_EVENTS`] events.
 #[derive(Debug, Default)]
 pub(super) struct History {
     blocks: VecDeque<Block>,
@@ -38,14 +38,14 @@ impl History {
             block.count += 1;
             self.count += 1;
         }
-        // The oldest block goes when the others are enough.
+        // Drop the oldest block once the remaining blocks hold enough events.
         if let Some(oldest) = self.blocks.front().filter(|oldest| self.count - oldest.count >= MAX_EVENTS) {
             self.count -= oldest.count;
             self.blocks.pop_front();
         }
     }
 
-    /// The events, the oldest first.
+    /// Returns the retained events, oldest first.
     pub(super) fn all(&self) -> impl Iterator<Item = Event> {
         let lines = self.blocks.iter().flat_map(|block| block.lines.split(|byte| *byte == b'\n'));
         let events = lines.filter_map(|line| serde_json::from_slice(line).ok());

@@ -1,7 +1,7 @@
-//! The copy of the events on disk, which outlasts restarts of the daemon and of the machine.
+//! Persists events across daemon restarts and reboots.
 //!
-//! A thread appends the events to `events.log`, and renames that to `events.log.1` when it is full. Publishers never
-//! wait for the disk, and nothing is synced, so a power failure or a full disk loses the newest events.
+//! A background thread appends to `events.log` and rotates it to `events.log.1` when it is full. Publishers
+//! never wait for the disk and nothing is synced, so a power failure or a full disk loses the newest events.
 
 use super::Event;
 use super::history::MAX_EVENTS;
@@ -14,7 +14,7 @@ use std::thread::JoinHandle;
 
 const CURRENT_FILE: &str = "events.log";
 const ROTATED_FILE: &str = "events.log.1";
-/// The size at which the current file is rotated. An event with Compose's labels has about a kilobyte.
+/// Rotation threshold in bytes. An event with Compose labels takes about 1 KB.
 const MAX_FILE_SIZE: u64 = 1 << 20;
 
 /// Writes events in the background.
@@ -34,19 +34,19 @@ impl Journal {
         Ok(Self { queue, writer })
     }
 
-    /// Queues an event. It is dropped if the disk is too far behind.
+    /// Queues an event, or drops it if the queue is full.
     pub(super) fn append(&self, event: Arc<Event>) {
         let _ = self.queue.try_send(event);
     }
 
-    /// Waits until the queued events are written. Blocks.
+    /// Blocks until all queued events are written.
     pub(super) fn close(self) {
         drop(self.queue);
         let _ = self.writer.join();
     }
 }
 
-/// Returns the newest stored events, the oldest first. Damaged records are skipped.
+/// Returns the most recent stored events in chronological order, skipping corrupt records.
 pub(super) fn read(dir: &Path) -> Vec<Event> {
     let files = [CURRENT_FILE, ROTATED_FILE].map(|name| fs::read(dir.join(name)).unwrap_or_default());
     let lines = files.iter().flat_map(|bytes| bytes.rsplit(|byte| *byte == b'\n'));
@@ -63,15 +63,15 @@ fn write(dir: &Path, events: mpsc::Receiver<Arc<Event>>) {
         if let Err(error) = &result
             && !is_failing
         {
-            tracing::warn!(%error, "write {}; new events are kept only in memory", dir.join(CURRENT_FILE).display());
+            tracing::warn!(%error, "failed to write {}; new events are kept only in memory", dir.join(CURRENT_FILE).display());
         }
         is_failing = result.is_err();
     }
 }
 
-/// Appends one event. `open` has the current file and its size, and is empty after an error or a rotation.
+/// Appends an event. `open` caches the current file and its size, and is reset after an error or rotation.
 fn append(dir: &Path, open: &mut Option<(File, u64)>, mut event: Event) -> io::Result<()> {
-    // Command lines often have passwords, which must not reach the disk or its backups.
+    // Command lines often contain passwords, which must not reach the disk or backups.
     if event.action.starts_with("exec_")
         && let Some(end) = event.action.find(':')
     {

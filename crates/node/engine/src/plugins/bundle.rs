@@ -1,4 +1,4 @@
-//! The OCI configuration of a managed plug-in: that of a container, with what the user has granted.
+//! Builds a managed plugin's OCI spec from the container defaults and the granted privileges.
 
 use super::dir::{PluginDirs, Record};
 use crate::devices;
@@ -10,12 +10,13 @@ use gantry_plugin::config::{Config, Installed};
 use gantry_runtime::oci::{self, NamespaceKind, defaults};
 use std::path::Path;
 
-/// The path of its cgroup.
+/// Returns the plugin's cgroup path.
 pub(super) fn cgroup(dir: &PluginDirs) -> String {
     format!("/{}/{}", dir.context.config.cgroup_parent.trim_matches('/'), dir.id())
 }
 
-/// Builds the configuration. As with Docker it has no seccomp filter: plug-ins are written and tested without one.
+/// Builds the OCI spec. As in Docker, no seccomp filter is applied, since plugins are developed and tested
+/// without one.
 pub(super) fn build(dir: &PluginDirs, record: &Record) -> Result<oci::Spec> {
     let Installed { config, settings, .. } = &record.plugin;
     let nodes = nodes(&record.plugin)?;

@@ -1,4 +1,4 @@
-//! The files of a managed plug-in.
+//! On-disk layout of managed plugins.
 
 use crate::context::{Context, random_id};
 use crate::dirs::{make_private, names};
@@ -13,25 +13,25 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const RECORD_FILE: &str = "plugin.json";
-/// How the folders of packages begin.
+/// Name prefix of package directories.
 const PACKAGE_PREFIX: &str = "package-";
 
-/// The record of a plug-in. Its settings may be secrets.
+/// A plugin's persistent record. The settings may contain secrets.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Record {
     pub plugin: Installed,
-    /// The name of its package's folder.
+    /// Name of the current package directory.
     pub package: String,
 }
 
-/// The folders of one plug-in.
+/// The directories of one plugin.
 #[derive(Clone)]
 pub(super) struct PluginDirs {
     pub context: Arc<Context>,
     id: String,
 }
 
-/// A package that no plug-in has yet. Dropping it removes it.
+/// A package that is not yet installed. Deleted on drop.
 pub(super) struct StagedPackage {
     context: Arc<Context>,
     pub name: String,
@@ -44,7 +44,10 @@ fn root(context: &Context) -> PathBuf {
 
 fn discard(context: &Context, path: &Path) {
     if let Err(error) = context.discard(path) {
-        tracing::warn!(error = error.full_message(), "files of a plugin stay until the next start");
+        tracing::warn!(
+            error = error.full_message(),
+            "failed to remove plugin files; will retry on the next start"
+        );
     }
 }
 
@@ -68,7 +71,8 @@ impl PluginDirs {
         Self { context: Arc::clone(context), id: id.to_owned() }
     }
 
-    /// All folders with their records. A folder without one has `None`: its plug-in was being added or removed.
+    /// Returns all plugin directories with their records. The record is `None` after an interrupted install
+    /// or removal.
     pub fn all(context: &Arc<Context>) -> Result<Vec<(Self, Option<Record>)>> {
         let mut all = Vec::new();
         for name in if root(context).exists() { names(&root(context))? } else { Vec::new() } {
@@ -76,7 +80,10 @@ impl PluginDirs {
             match dir.read() {
                 Ok(record) => all.push((dir, record)),
                 Err(error) => {
-                    tracing::error!(error = error.full_message(), "a plugin is left out, and its files stay")
+                    tracing::error!(
+                        error = error.full_message(),
+                        "skipping unreadable plugin; its files are kept"
+                    )
                 }
             }
         }
@@ -91,22 +98,23 @@ impl PluginDirs {
         root(&self.context).join(&self.id)
     }
 
-    /// What ends with a reboot. The name is short, because the paths of sockets begin with it.
+    /// Returns the plugin's run directory, which does not survive a reboot. The name is truncated to keep
+    /// socket paths short.
     pub fn run(&self) -> PathBuf {
         self.context.config.run_dir.join("p").join(&self.id[..self.id.floor_char_boundary(24)])
     }
 
-    /// The plug-in's `/run/docker`.
+    /// Returns the host directory mounted at `/run/docker` in the plugin.
     pub fn shared(&self) -> PathBuf {
         self.run().join("docker")
     }
 
-    /// The host's side of the folder whose mounts propagate.
+    /// Returns the host side of the plugin's propagated mount.
     pub fn propagated(&self) -> PathBuf {
         self.path().join("propagated-mount")
     }
 
-    /// Its output, in the format json-file.
+    /// Returns the path of the plugin's json-file log.
     pub fn log(&self) -> PathBuf {
         self.path().join("log")
     }
@@ -115,7 +123,7 @@ impl PluginDirs {
         PluginPackage(self.path().join(&record.package))
     }
 
-    /// What callers need to know. `pid` is its first process, if it is enabled.
+    /// Returns the information needed to call the plugin. `pid` is its init process if it is enabled.
     pub fn managed(&self, record: &Record, pid: Option<i32>) -> Managed {
         let Installed { name, config, .. } = &record.plugin;
         let inside = Some(&config.propagated_mount).filter(|path| !path.is_empty());
@@ -143,7 +151,7 @@ impl PluginDirs {
         serde_json::from_slice(&text).map(Some).map_err(|source| Error::Document { operation, source })
     }
 
-    /// Replaces the record, durably. Blocks.
+    /// Atomically and durably replaces the record. Blocking.
     pub fn write(&self, record: &Record) -> Result<()> {
         let path = self.path().join(RECORD_FILE);
         let write = || {
@@ -157,20 +165,20 @@ impl PluginDirs {
         write().map_err(io("write", &path))
     }
 
-    /// Removes the record. From then on the plug-in does not exist.
+    /// Deletes the record, which commits the plugin's removal.
     pub fn forget(&self) -> Result<()> {
         let path = self.path().join(RECORD_FILE);
         fs::remove_file(&path).map_err(io("remove", &path))
     }
 
-    /// Moves a package into the folder.
+    /// Moves a staged package into the plugin directory.
     pub fn take(&self, draft: StagedPackage) -> Result<()> {
         make_private(&self.path())?;
         fs::rename(&draft.package.0, self.path().join(&draft.name))
-            .map_err(io("move into place", &draft.package.0))
+            .map_err(io("install package", &draft.package.0))
     }
 
-    /// Removes the packages that the record does not name.
+    /// Removes packages that the record does not reference.
     pub fn tidy(&self, record: &Record) {
         let all = names(&self.path()).unwrap_or_default();
         for name in all.iter().filter(|name| name.starts_with(PACKAGE_PREFIX) && **name != record.package) {
@@ -178,7 +186,7 @@ impl PluginDirs {
         }
     }
 
-    /// Removes all files. What is mounted among them is never entered.
+    /// Removes all of the plugin's files without descending into mount points.
     pub fn discard(&self) {
         discard(&self.context, &self.path());
     }

@@ -1,5 +1,5 @@
-//! The process of an enabled plug-in. It has a monitor like a container, so it outlives the daemon. A keeper starts it again
-//! whenever it ends.
+//! Runs enabled plugins. Like a container, a plugin runs under a monitor and survives daemon restarts. A
+//! supervisor restarts it whenever it exits.
 
 use super::bundle;
 use super::dir::{PluginDirs, Record};
@@ -19,22 +19,22 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// How long a plug-in may take to end after SIGTERM.
+/// Time allowed for a plugin to exit after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-/// The longest pause before a start. After a run of this length, the pauses begin anew.
+/// Maximum restart delay. The backoff resets once a plugin has run for this long.
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// So many lines of its output go into an error.
+/// Number of log lines included in startup errors.
 const LOG_TAIL_LINES: usize = 5;
 
-/// Keeps the process of one plug-in running, until it is stopped or the engine closes.
+/// Keeps a plugin running until it is stopped or the engine closes.
 pub(super) struct Supervisor {
     stop: CancellationToken,
     task: JoinHandle<()>,
 }
 
 impl Supervisor {
-    /// Starts the process, and waits until it listens. After an error nothing is left.
+    /// Starts the plugin and waits until it listens on its socket. Cleans up on failure.
     pub async fn start(dir: &PluginDirs, record: &Record, timeout: Duration) -> Result<Self> {
         let started = async {
             let launched = launch(dir, record).await?;
@@ -49,13 +49,13 @@ impl Supervisor {
         }
     }
 
-    /// Takes over the process that an earlier engine started. If there is none, one is started in the background.
+    /// Adopts the plugin's process after an engine restart, or starts a new one in the background.
     pub async fn resume(dir: &PluginDirs, record: &Record) -> Self {
         Self::spawn(dir, record, run::find(&dir.run().join("monitor")).await)
     }
 
     fn spawn(dir: &PluginDirs, record: &Record, launched: Option<LaunchedRun>) -> Self {
-        // Calls wait for the socket of an enabled plug-in, so it counts as one before its process exists.
+        // Announce the plugin as enabled before its process exists, so that callers wait for the socket.
         let pid = launched.as_ref().map_or(0, |launched| launched.run.pid);
         dir.context.config.plugins.announce(dir.managed(record, Some(pid)));
         let stop = CancellationToken::new();
@@ -66,10 +66,10 @@ impl Supervisor {
         Self { stop, task }
     }
 
-    /// Ends the process, and removes all that it had.
+    /// Stops the plugin and removes its runtime state.
     pub async fn stop(self) {
         self.stop.cancel();
-        // If the task has panicked, the next engine clears the rest.
+        // If the task panicked, the next engine start cleans up.
         let _ = self.task.await;
     }
 }
@@ -93,7 +93,7 @@ async fn supervise(
                 break;
             };
             let code = status.map_or(137, |status| status.exit_code).to_string();
-            tracing::warn!(plugin = name, code, log = %dir.log().display(), "a plugin ended, and is started again");
+            tracing::warn!(plugin = name, code, log = %dir.log().display(), "plugin exited; restarting");
             context.publish(Event::local("plugin", "die", name).with("name", name).with("exitCode", code));
             pause = if began.elapsed() > MAX_BACKOFF { Duration::ZERO } else { pause };
         }
@@ -101,8 +101,9 @@ async fn supervise(
             break;
         }
         pause = (pause * 2).clamp(INITIAL_BACKOFF, MAX_BACKOFF);
-        let failed =
-            |error: &Error| tracing::error!(plugin = name, error = error.full_message(), "start a plugin");
+        let failed = |error: &Error| {
+            tracing::error!(plugin = name, error = error.full_message(), "failed to start plugin")
+        };
         launched = launch(dir, record).await.inspect_err(failed).ok();
     }
     context.config.plugins.announce(dir.managed(record, None));
@@ -135,9 +136,7 @@ async fn launch(directory: &PluginDirs, record: &Record) -> Result<LaunchedRun> 
     spawned.configure(&config).await?;
     let unwanted = |report| match report {
         Report::Failed(failure) => Error::Start(failure),
-        other => {
-            Error::Monitor { id: config.id.clone(), reason: format!("it reported {other:?} out of turn") }
-        }
+        other => Error::Monitor { id: config.id.clone(), reason: format!("unexpected report {other:?}") },
     };
     let launched = match spawned.report().await? {
         Report::Created { pid } => run::watch(dir, pid).await?,
@@ -150,20 +149,20 @@ async fn launch(directory: &PluginDirs, record: &Record) -> Result<LaunchedRun> 
     }
 }
 
-/// Makes the folders of a run, and writes its bundle. Blocks.
+/// Creates the run directories and writes the OCI bundle. Blocking.
 fn prepare(dir: &PluginDirs, record: &Record, bundle: &Path) -> Result<()> {
     let config = &record.plugin.config;
     let sockets = dir.shared().join("plugins");
     make_private(&dir.run())?;
     make_private(bundle)?;
-    // The socket of the last run would be in the way. A link that the plug-in has put there is not followed.
+    // Remove the stale socket without following any symlinks that the plugin created.
     remove_small(&sockets)?;
     own_dir(&dir.shared(), record)?;
     own_dir(&sockets, record)?;
     if !config.propagated_mount.is_empty() && !is_mount_point(&dir.propagated()) {
         own_dir(&dir.propagated(), record)?;
         share(&dir.propagated())
-            .map_err(|errno| io("share the mounts in", dir.propagated())(errno.into()))?;
+            .map_err(|errno| io("enable shared mount propagation on", dir.propagated())(errno.into()))?;
     }
     let operation = format!("write the OCI configuration of {}", record.plugin.name);
     let text = serde_json::to_vec(&bundle::build(dir, record)?);
@@ -177,10 +176,11 @@ fn own_dir(path: &Path, record: &Record) -> Result<()> {
     std::fs::create_dir_all(path)
         .and_then(|()| std::fs::set_permissions(path, PermissionsExt::from_mode(0o755)))
         .and_then(|()| std::os::unix::fs::chown(path, Some(user.uid), Some(user.gid)))
-        .map_err(io("create folder", path))
+        .map_err(io("create directory", path))
 }
 
-/// Makes a folder a mount of its own, whose only peer will be the plug-in's (mount_namespaces(7)).
+/// Turns a directory into a shared mount in a new peer group, which only the plugin joins (see
+/// mount_namespaces(7)).
 fn share(path: &Path) -> rustix::io::Result<()> {
     mount_bind(path, path)?;
     mount_change(path, MountPropagationFlags::PRIVATE)?;
@@ -196,17 +196,17 @@ async fn await_socket(
     let (plugin, began) = (Plugin::managed(dir.managed(record, None), timeout), Instant::now());
     while !plugin.listens().await {
         let reason = if launched.run.has_ended() {
-            // Its monitor writes the rest of the log first.
+            // Wait for the monitor to finish writing the log.
             if let Ok(exit) =
                 monitor::connect(&launched.run.dir, gantry_runtime::monitor::Subscription::EXIT).await
             {
                 let _ = tokio::time::timeout(STOP_TIMEOUT, monitor::wait_exit(exit)).await;
             }
             let code = run::read_exit(&launched.run.dir).map_or(137, |status| status.exit_code);
-            format!("it ended with code {code}")
+            format!("the plugin exited with code {code}")
         } else if began.elapsed() > timeout {
             let socket = &record.plugin.config.interface.socket;
-            format!("it did not listen at /run/docker/plugins/{socket} within {} s", timeout.as_secs())
+            format!("the plugin did not listen on /run/docker/plugins/{socket} within {}s", timeout.as_secs())
         } else {
             tokio::time::sleep(Duration::from_millis(5)).await;
             continue;
@@ -224,10 +224,10 @@ fn log_tail(log: &Path) -> String {
     };
     let mut lines: Vec<String> = entries.take(LOG_TAIL_LINES).map(words).collect();
     lines.reverse();
-    if lines.is_empty() { String::new() } else { format!("; its last output: {}", lines.join(" | ")) }
+    if lines.is_empty() { String::new() } else { format!("; last output: {}", lines.join(" | ")) }
 }
 
-/// Kills what still runs of a plug-in, and removes the state of that run.
+/// Kills any remaining plugin processes and removes their runtime state.
 async fn end(directory: &PluginDirs) -> Result<()> {
     let dir = directory.run().join("monitor");
     if !dir.exists() {
@@ -238,8 +238,8 @@ async fn end(directory: &PluginDirs) -> Result<()> {
         let _ = tokio::time::timeout(STOP_TIMEOUT, monitor::wait_exit(launched.exit)).await;
     }
     let directory = directory.clone();
-    blocking("ending a plugin", move || {
-        // Its monitor has done all this, unless it was killed.
+    blocking("stopping a plugin", move || {
+        // The monitor normally does this, but it may have been killed.
         let path = bundle::cgroup(&directory);
         let cgroup = devices::cgroup(&path)?;
         cgroup
@@ -252,12 +252,12 @@ async fn end(directory: &PluginDirs) -> Result<()> {
     .await
 }
 
-/// Removes all that a plug-in has while it is enabled.
+/// Kills the plugin's processes and removes its mounts and run directory.
 pub(super) async fn clear(dir: &PluginDirs) {
     let ended = end(dir).await;
     let propagated = dir.propagated();
     let unmounted = crate::dirs::unmount(&propagated).map_err(io("unmount", &propagated));
     for error in [ended, unmounted, remove_small(&dir.run())].into_iter().filter_map(Result::err) {
-        tracing::warn!(plugin = dir.id(), error = error.full_message(), "remove what a plugin has left");
+        tracing::warn!(plugin = dir.id(), error = error.full_message(), "failed to clean up plugin");
     }
 }

@@ -15,8 +15,13 @@ use std::sync::Arc;
 use tokio_stream::wrappers::ReceiverStream;
 
 impl Processes {
-    /// Connects to a container's stdio. If the container does not run yet, the connection is made during its
-    /// start, before its process runs. So the client misses nothing.
+    /// Attaches to a container's stdio. If the container is not running, it is attached during its next
+    /// start, before the process runs, so no output is missed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist, is paused or is restarting, if the requested log cannot be
+    /// read, or if the monitor is unreachable.
     pub async fn attach(&self, reference: &str, options: AttachOptions) -> Result<Attachment> {
         let container = self.index.find(reference)?;
         let (tty, close_stdin, open_stdin) = {
@@ -56,7 +61,7 @@ impl Processes {
     }
 
     async fn join(&self, container: &Arc<Container>, client: Client) -> Result<()> {
-        // This must come before the run is read, so that its end is counted after it.
+        // Snapshot the exit count before reading the run, so that this run's exit is not missed.
         let joining = self.joining(container, false);
         let Some(run) = container.run() else {
             container.pending.lock().push(client);
@@ -64,14 +69,14 @@ impl Processes {
         };
         match client.join(&run.dir, joining).await {
             Ok(()) => Ok(()),
-            // The process has just ended. There is no more output, and the client's ends will say so.
+            // The process just exited. The client's streams will report EOF.
             Err(_) if !container.life.borrow().running || !run.dir.join("attach.sock").exists() => Ok(()),
             Err(error) => Err(io("attach to monitor in", &run.dir)(error)),
         }
     }
 
-    /// How to join a client to the present run, or to the one that is starting. `own` means that the client
-    /// attached before the start.
+    /// Returns the options for attaching to the current or starting run. `own` means that the client attached
+    /// before the start.
     pub(crate) fn joining(&self, container: &Arc<Container>, own: bool) -> JoinOptions {
         let mut life = container.life.subscribe();
         let seen = life.borrow().exits;
@@ -99,7 +104,12 @@ impl Processes {
         Ok(Box::pin(lines.map(|line| line.map(|line| Frame { stream: line.stream, bytes: line.bytes }))))
     }
 
-    /// Reads a container's log. With `follow`, continues until the present run ends.
+    /// Streams a container's log. With `follow`, continues until the container exits.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist, its log driver does not support reading, or the log files
+    /// cannot be opened.
     pub fn logs<'a>(
         &'a self,
         reference: &'a str,
@@ -135,8 +145,7 @@ impl Processes {
                     () = closing.cancelled() => EndReason::Closing,
                 }
             };
-            // The existing files are opened before the answer. So if the container is removed now, they can still
-            // be read to their end.
+            // Open the files before responding, so that they stay readable if the container is removed.
             let reader = if options.follow && created { None } else { Some(log.open(&options).await?) };
             let lines = logs::stream(options.clone(), ended, async move {
                 match reader {

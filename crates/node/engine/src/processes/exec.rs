@@ -1,5 +1,4 @@
-//! Processes in running containers. They are prepared, started with their own monitor, and found again after
-//! a restart.
+//! Exec instances. Each runs under its own monitor and is recovered after an engine restart.
 
 use super::Processes;
 use crate::container::Container;
@@ -26,12 +25,12 @@ use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 
-/// Name of the file with an exec's specification, in its folder.
+/// File in the exec's run directory that stores its spec.
 const SPEC_FILE: &str = "exec.json";
-/// How long the exit code of an ended exec is available.
+/// How long a finished exec's exit code stays available.
 const EXIT_RETENTION: Duration = Duration::from_secs(300);
 
-/// One exec.
+/// An exec instance.
 #[derive(Debug)]
 pub(crate) struct Exec {
     id: ExecId,
@@ -52,7 +51,7 @@ struct State {
 #[derive(Debug, Clone)]
 struct ExecRun {
     pid: i32,
-    /// `None` if it had ended before it could be opened. Then its exit is already being reported.
+    /// `None` if the process exited before the pidfd was opened. Its exit is then already being reported.
     pidfd: Option<Arc<OwnedFd>>,
     dir: PathBuf,
 }
@@ -61,12 +60,12 @@ impl ExecRun {
     fn kill(&self) {
         let Some(pidfd) = &self.pidfd else { return };
         if let Err(error) = gantry_linux::process::signal(pidfd.as_fd(), crate::signal::KILL) {
-            tracing::debug!(pid = self.pid, %error, "kill exec");
+            tracing::debug!(pid = self.pid, %error, "failed to kill exec process");
         }
     }
 }
 
-/// The data of an exec that is stored in its folder, so that a later engine finds it again.
+/// Exec state stored in the run directory for recovery after an engine restart.
 #[derive(Serialize, Deserialize)]
 struct ExecRecord {
     id: ExecId,
@@ -97,7 +96,12 @@ impl Processes {
         self.execs.lock()
     }
 
-    /// Prepares a process for a running container. Returns its id.
+    /// Creates an exec instance in a running container and returns its ID.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container does not exist or is not running, the command is empty, the working directory
+    /// is relative, or the user or detach keys are invalid.
     pub async fn create(&self, reference: &str, spec: ExecSpec) -> Result<ExecId> {
         let container = self.index.find(reference)?;
         if spec.cmd.is_empty() {
@@ -143,8 +147,12 @@ impl Processes {
         self.lock().get(id).cloned().ok_or_else(|| Error::NoSuchExec(id.to_string()))
     }
 
-    /// Starts a prepared process. If attached, returns a connection to its stdio according to its
-    /// specification.
+    /// Starts an exec instance and returns its stdio streams unless it is detached.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the exec does not exist or was already started, the container is not running, or the process
+    /// cannot be started. An attached client receives runtime start errors on the output stream instead.
     pub async fn start(&self, exec: &ExecId, how: ExecStart) -> Result<Option<Attachment>> {
         let exec = self.find(exec)?;
         let container = self.index.find(exec.container.as_str())?;
@@ -169,14 +177,14 @@ impl Processes {
         };
         let processes = self.clone();
         let (started, owner) = (Arc::clone(&exec), Arc::clone(&container));
-        // A client that disconnects must not leave a process that nobody watches.
+        // A client disconnect must not leave an unwatched process.
         let ran = gantry_task::spawn(async move { processes.run(&owner, &started, size, client).await })
             .await
             .map_err(|_| Error::Cancelled("starting an exec"))?;
         match ran {
             Ok(()) => {}
-            // As with Docker, an attached client gets the reason in the stream, and reads the exit code from
-            // the exec.
+            // As in Docker, an attached client receives the error on the stream and gets the exit code by
+            // inspecting the exec.
             Err(error @ Error::ExecStart(_)) if ends.is_some() => {
                 return Ok(Some(error_attachment(&exec, &error)));
             }
@@ -233,7 +241,7 @@ impl Processes {
         client: Option<Client>,
     ) -> Result<(ExecRun, UnixStream)> {
         let dir = self.context.exec_dir(&exec.id);
-        std::fs::create_dir_all(&dir).map_err(io("create folder", &dir))?;
+        std::fs::create_dir_all(&dir).map_err(io("create directory", &dir))?;
         let mut spawned = monitor::spawn(&self.context.monitor_program, exec.id.as_str(), &dir)?;
         let kept =
             ExecRecord { id: exec.id.clone(), container: exec.container.clone(), spec: exec.spec.clone() };
@@ -273,7 +281,7 @@ impl Processes {
             Report::Created { .. } => {
                 return Err(Error::Monitor {
                     id: exec.id.to_string(),
-                    reason: "it reported twice".to_owned(),
+                    reason: "duplicate creation report".to_owned(),
                 });
             }
         };
@@ -284,7 +292,7 @@ impl Processes {
         Ok((self.record_run(&dir, pid)?, exit))
     }
 
-    /// Joins the client to the exec's monitor, and subscribes to the exit.
+    /// Attaches the client to the exec's monitor and subscribes to the exit status.
     async fn join_client(
         &self,
         container: &Arc<Container>,
@@ -310,7 +318,7 @@ impl Processes {
         monitor::connect(dir, Subscription::EXIT).await.map_err(io("connect to monitor in", dir))
     }
 
-    /// Records the process of an exec, which may already have ended.
+    /// Records an exec's PID. The process may already have exited.
     fn record_run(&self, dir: &Path, pid: i32) -> Result<ExecRun> {
         let pidfd = gantry_linux::process::pidfd(pid).ok().map(Arc::new);
         run::record_pid(dir, pid)?;
@@ -363,7 +371,7 @@ impl Processes {
         };
         let code = match told.or_else(|| read_exit(&run.dir)) {
             Some(status) => status.exit_code,
-            // The exec's monitor was killed, so its process must end too.
+            // The monitor was killed, so kill the orphaned process.
             None => {
                 run.kill();
                 137
@@ -377,7 +385,7 @@ impl Processes {
         let more = [("execID", exec.id.to_string()), ("exitCode", code.to_string())];
         self.index.event(container, "exec_die", &more);
         if let Err(error) = self.context.discard_run(&self.context.exec_dir(&exec.id)) {
-            tracing::warn!(exec = %exec.id, error = error.full_message(), "remove an exec's folder");
+            tracing::warn!(exec = %exec.id, error = error.full_message(), "failed to remove exec directory");
         }
         let (processes, id) = (self.clone(), exec.id.clone());
         gantry_task::spawn(async move {
@@ -396,7 +404,8 @@ impl Processes {
         }
     }
 
-    /// The execs of a container that have not ended. Ended ones are kept only for their exit codes.
+    /// Returns the IDs of a container's unfinished execs. Finished ones are retained only for their exit
+    /// codes.
     pub(crate) fn open(&self, container: &Container) -> Vec<ExecId> {
         let ids = container.execs.lock().clone();
         let known = self.lock();
@@ -404,8 +413,8 @@ impl Processes {
         ids.into_iter().filter(open).collect()
     }
 
-    /// Forgets the execs of a removed container. Those that were started keep their exit codes for a while,
-    /// because an exec may have ended the container.
+    /// Drops a removed container's unstarted execs. Started ones keep their exit codes for a while, since an
+    /// exec may itself have stopped the container.
     pub(crate) fn forget_all(&self, container: &Container) {
         let ids = std::mem::take(&mut *container.execs.lock());
         let mut known = self.lock();
@@ -416,12 +425,20 @@ impl Processes {
         }
     }
 
-    /// Parses an exec id from a client. Text that is not an id is reported like an unknown exec.
+    /// Parses a client-supplied exec ID.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NoSuchExec`] if `text` is not a valid ID.
     pub fn parse_id(text: &str) -> Result<ExecId> {
         ExecId::parse(text).map_err(|_| Error::NoSuchExec(text.to_owned()))
     }
 
-    /// The present data of an exec.
+    /// Returns a snapshot of an exec instance.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NoSuchExec`] if the exec does not exist.
     pub fn get(&self, exec: &ExecId) -> Result<ExecView> {
         let exec = self.find(exec)?;
         let state = exec.state();
@@ -435,7 +452,11 @@ impl Processes {
         })
     }
 
-    /// Waits for the end of an exec. Returns its exit code.
+    /// Waits for an exec to finish and returns its exit code.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NoSuchExec`] if the exec does not exist.
     pub async fn wait(&self, exec: &ExecId) -> Result<i32> {
         let exec = self.find(exec)?;
         let mut ended = exec.ended.subscribe();
@@ -452,7 +473,11 @@ impl Processes {
         }
     }
 
-    /// Sets the size of an exec's terminal.
+    /// Resizes an exec's TTY.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the exec does not exist or is not running, or if its monitor is unreachable.
     pub async fn resize(&self, exec: &ExecId, rows: u16, columns: u16) -> Result<()> {
         let exec = self.find(exec)?;
         let dir = {
@@ -463,7 +488,8 @@ impl Processes {
         monitor::resize(&dir, rows, columns).await.map_err(io("resize the terminal through", &dir))
     }
 
-    /// Finds the execs of a previous engine. Running ones are watched, and ended ones report their exit code.
+    /// Recovers execs after an engine restart: watches running ones and records the exit codes of finished
+    /// ones.
     pub(crate) async fn find_again(&self) {
         let directory = self.context.config.run_dir.join("x");
         let Ok(entries) = std::fs::read_dir(&directory) else { return };
@@ -471,7 +497,7 @@ impl Processes {
             if !self.find_one(&dir).await
                 && let Err(error) = dirs::remove_small(&dir)
             {
-                tracing::warn!(error = error.full_message(), "remove a stray exec's folder");
+                tracing::warn!(error = error.full_message(), "failed to remove orphaned exec directory");
             }
         }
     }
@@ -499,7 +525,7 @@ impl Processes {
     }
 }
 
-/// An attachment that only reports why there is no process.
+/// Returns an attachment whose only output is the start error.
 fn error_attachment(exec: &Exec, error: &Error) -> Attachment {
     let bytes = format!("{}\r\n", error.full_message()).into();
     let frame = Frame { stream: StdStream::Stdout, bytes };
@@ -513,8 +539,8 @@ fn write_json(path: &Path, document: &impl Serialize) -> Result<()> {
     std::fs::write(path, bytes).map_err(io("write", path))
 }
 
-/// Uses Docker's exit codes for a failed start of an exec: 127 if the program or the working folder does not
-/// exist, 126 if one of them may not be executed or entered, and 128 for anything else.
+/// Maps an exec start failure to Docker's exit code: 127 if the executable or working directory does not
+/// exist, 126 if it cannot be executed or entered, and 128 otherwise.
 fn dockers_exit_code(failure: &Failure) -> i32 {
     match failure.exit_code {
         126 | 127 => failure.exit_code,

@@ -1,4 +1,4 @@
-//! Logs that go to receivers: their forwarders, the events that tell what happens to them, and reading them back.
+//! Log forwarding: starts forwarders, publishes their status events and reads logs back from plugins.
 
 use super::Processes;
 use super::logs::{until_deadline, wanted};
@@ -20,7 +20,7 @@ pub(super) fn forwarders(context: &Arc<Context>) -> Forwarders {
     Forwarders::new(dir, plugins, Arc::new(move |origin, report| context.publish(event(origin, report))))
 }
 
-/// The container may be gone by now, so its origin describes it.
+/// Converts a forwarder report to an event. Uses `origin` because the container may have been removed.
 fn event(origin: &Origin, report: Report) -> Event {
     let name = origin.plain_name();
     let about = |action: &str| {
@@ -30,7 +30,7 @@ fn event(origin: &Origin, report: Report) -> Event {
     };
     match report {
         Report::Failed(error) => {
-            tracing::warn!(container = name, error, "log lines wait for their receiver");
+            tracing::warn!(container = name, error, "log delivery failed; lines remain queued");
             about("log_failed").with("error", error)
         }
         Report::Resumed => about("log_resumed"),
@@ -42,7 +42,7 @@ fn event(origin: &Origin, report: Report) -> Event {
 }
 
 impl Processes {
-    /// Prepares the queue of a container that is about to start, if its log goes to a receiver.
+    /// Sets up the log queue for a starting container if its driver forwards logs.
     pub(crate) async fn begin_forwarding(&self, container: &Container) -> Result<Option<QueueConfig>> {
         let Some(origin) = origin(container) else { return Ok(None) };
         let failed = |error: gantry_logging::Error| {
@@ -54,7 +54,7 @@ impl Processes {
         self.forwarders.begin(origin).await.map(Some).map_err(failed)
     }
 
-    /// Tells of lines that a monitor has dropped, and could not note in its queue.
+    /// Reports dropped lines that the monitor could not record in the queue.
     pub(crate) fn report_dropped_lines(&self, container: &Container, lines: u64) {
         if lines > 0
             && let Some(origin) = origin(container)
@@ -63,7 +63,7 @@ impl Processes {
         }
     }
 
-    /// Reads the log of a container without a file, if its plug-in can.
+    /// Reads a log from the logging plugin, for containers without a local log file.
     pub(super) async fn logs_of_plugin(
         &self,
         container: &Container,
@@ -79,13 +79,13 @@ impl Processes {
         let follow = options.follow && is_open && container.run().is_some();
         let entries = stream::once(async move { store.read(Selection { since, until, tail, follow }).await });
         let lines = entries.map_ok(|entries| stream::try_unfold(entries, next_line)).try_flatten();
-        // A plug-in knows nothing of the streams that are wanted, and an old one nothing of `until`.
+        // Plugins do not filter by stream, and older ones ignore `until`.
         let lines = lines.try_filter(move |line| std::future::ready(wanted(&options, line)));
         Ok(Box::pin(lines.map_err(Error::from).take_until(until_deadline(until.filter(|_| follow)))))
     }
 }
 
-/// What a receiver may learn about a container; `None` if it has none.
+/// Returns the container metadata for the log driver, or `None` if logs are not forwarded.
 fn origin(container: &Container) -> Option<Origin> {
     let record = container.record();
     log_driver::is_forwarded(&record.spec.log).then(|| log_driver::origin(&record))

@@ -1,9 +1,8 @@
-//! Reading the log of a container: json-file records from several rotated files, from the end of the log, and
-//! as they are written.
+//! Reads json-file logs across rotated files, with support for tail and follow.
 //!
-//! A reader keeps files open and does not rely on their names, because the monitor may rename or remove them
-//! at any moment. All existing files are opened at the beginning. A reader that follows the log gets the
-//! later files from the monitor, already opened (`gantry_runtime::monitor::followers`).
+//! The monitor may rename or remove files at any time, so readers open all existing files up front instead of
+//! relying on names. When following, they receive later files from the monitor as open file descriptors (see
+//! `gantry_runtime::monitor::followers`).
 
 pub(crate) mod compression;
 mod feed;
@@ -27,30 +26,30 @@ use std::time::Duration;
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
 
-/// How often the files are listed again if they were renamed meanwhile.
+/// Maximum attempts to list the files without a concurrent rotation.
 const MAX_LIST_ATTEMPTS: usize = 100;
-/// A longer line cannot be one of our records. (The monitor splits lines at 16 KiB, and escapes make them up
-/// to six times longer.)
+/// Upper bound on the size of a valid record. The monitor splits lines at 16 KiB, and escaping expands them
+/// at most sixfold.
 const MAX_LINE_BYTES: usize = 1 << 20;
 
-/// The files of a log.
+/// Location and rotation settings of a container's log.
 #[derive(Debug, Clone)]
 pub(crate) struct Log {
     /// The newest file; older ones are `path.1`, `path.2.gz` and so on.
     pub path: PathBuf,
-    /// Number of kept files, including the newest.
+    /// Maximum number of files, including the current one.
     pub max_file: u32,
-    /// Folder of the monitor that writes the log, for readers that follow it.
+    /// Run directory of the monitor that writes the log. Set only when following.
     pub monitor: Option<PathBuf>,
 }
 
 impl Log {
-    /// Its files, oldest first, in a state between two rotations.
+    /// Opens a consistent snapshot of the log files, oldest first.
     fn files(&self) -> Result<Vec<LogFile>> {
         for _ in 0..MAX_LIST_ATTEMPTS {
             let found = self.scan()?;
             let present = self.path.metadata().map(|data| (data.dev(), data.ino())).ok();
-            // An open file keeps its inode. If it is the same as before, nothing was renamed meanwhile.
+            // If the current file still has the inode that we opened, no rotation happened during the scan.
             if present == found.last().map(|newest| newest.id) {
                 return Ok(found);
             }
@@ -59,8 +58,8 @@ impl Log {
         self.scan()
     }
 
-    /// Lists the files from the newest name on. A rotation only moves files to higher numbers, so each file
-    /// is found, at worst twice. A name may be missing for a moment although those after it exist.
+    /// Opens the files from newest to oldest. Rotation only increases file numbers, so none is missed, though
+    /// one may be seen twice. The numbering may have temporary gaps.
     fn scan(&self) -> Result<Vec<LogFile>> {
         let mut found: Vec<LogFile> = Vec::new();
         for number in 0..=self.max_file {
@@ -74,7 +73,8 @@ impl Log {
         Ok(found)
     }
 
-    /// The file with a number. Its compressed form exists before the plain one is removed, so that is looked for first.
+    /// Opens the file with the given rotation number. Tries the plain file first, since it is only removed
+    /// after the compressed one exists.
     fn numbered(&self, number: u32) -> Result<Option<LogFile>> {
         for form in [Form::Plain, Form::Packed] {
             let path = name(&self.path, number, form);
@@ -88,7 +88,8 @@ impl Log {
 
     /// Opens the log where the last `tail` records begin, or at the oldest record.
     pub async fn open(&self, options: &LogOptions) -> Result<Reader> {
-        // The feed is joined first. Files that it does not deliver already exist, and are found by name.
+        // Subscribe to the feed first. Any file that it does not deliver already exists and can be opened by
+        // name.
         let feed = match &self.monitor {
             Some(monitor) => Feed::join(monitor).await,
             None => None,
@@ -98,17 +99,17 @@ impl Log {
     }
 }
 
-/// Reads records from one file after another.
+/// Reads records sequentially across log files.
 #[derive(Debug)]
 pub(crate) struct Reader {
     log: Log,
     file: Option<LogFile>,
-    /// Files to read after the present one, in order.
+    /// Files to read after the current one, in order.
     next: VecDeque<LogFile>,
-    /// Delivers later files.
+    /// Source of files created after the reader was opened.
     feed: Option<Feed>,
-    /// The end of the last file for a reader that does not follow. Without it, a log that grows faster than
-    /// it is read would never end.
+    /// Offset in the last file at which to stop when not following. Otherwise, reading a fast-growing log
+    /// might never finish.
     end: Option<u64>,
     /// Bytes after the last newline.
     rest: Vec<u8>,
@@ -118,8 +119,8 @@ impl Reader {
     fn open(log: Log, feed: Option<(Feed, LogFile)>, tail: Option<usize>, follow: bool) -> Result<Reader> {
         let mut files = log.files()?;
         let feed = feed.map(|(feed, first)| {
-            // Files that are newer than the feed's first one will be delivered again. The first file and all
-            // older ones may already be gone.
+            // The feed will redeliver files newer than its first. If that one has been rotated away, so have
+            // all older ones.
             let older = files.iter().position(|file| file.is(&first)).unwrap_or(0);
             files.truncate(older);
             files.push(first);
@@ -139,10 +140,10 @@ impl Reader {
         Ok(Reader { log, file: next.pop_front(), next, feed, end, rest: Vec::new() })
     }
 
-    /// The next complete lines; empty at the present end of the log.
+    /// Returns the next complete lines, or an empty list at the current end of the log.
     fn lines(&mut self) -> Result<Vec<LogLine>> {
         loop {
-            // If there is a next file, it existed before this read. So an end of the present file is final.
+            // EOF is final only if a newer file already existed before this read.
             let last = self.next.is_empty();
             if self.read().map_err(io("read log", &self.log.path))? == 0 {
                 if last {
@@ -158,7 +159,7 @@ impl Reader {
         }
     }
 
-    /// Reads from the present file once.
+    /// Reads one chunk from the current file.
     fn read(&mut self) -> std::io::Result<usize> {
         let Some(present) = &mut self.file else { return Ok(0) };
         let mut most = CHUNK_SIZE;
@@ -173,7 +174,6 @@ impl Reader {
         got
     }
 
-    /// Goes to the next file.
     fn next_file(&mut self) {
         if let (Some(feed), Some(done)) = (&self.feed, &self.file) {
             feed.left(done);
@@ -194,7 +194,7 @@ impl Reader {
         lines
     }
 
-    /// Waits at the present end of the log. Returns false if there will be no more.
+    /// Waits for more data at the end of the log. Returns false if the log is complete.
     async fn more(&mut self, watch: &Watch) -> Result<bool> {
         if let Some(feed) = &mut self.feed {
             tokio::select! {
@@ -212,8 +212,7 @@ impl Reader {
         Ok(true)
     }
 
-    /// Takes the remaining files after the process has ended. Returns true if there is something to read in
-    /// them.
+    /// Fetches remaining files after the process has exited. Returns true if any were found.
     async fn remainder(&mut self) -> Result<bool> {
         let Some(feed) = &mut self.feed else { return self.look_for_successors() };
         let Some(file) = feed.next().await? else { return Ok(false) };
@@ -221,14 +220,14 @@ impl Reader {
         Ok(true)
     }
 
-    /// If a monitor opens its file again after a failure, it delivers the same file a second time.
+    /// Queues a file unless it is a duplicate, which happens when the monitor reopens its log after an error.
     fn append(&mut self, file: LogFile) {
         if self.next.back().or(self.file.as_ref()).is_none_or(|last| last.id != file.id) {
             self.next.push_back(file);
         }
     }
 
-    /// Finds newer files by their names, for a monitor of an older version that does not deliver them.
+    /// Finds newer files by name, as a fallback for older monitors that do not provide a feed.
     fn look_for_successors(&mut self) -> Result<bool> {
         let mut files = self.log.files()?;
         if let Some(present) = &self.file
@@ -240,7 +239,7 @@ impl Reader {
         Ok(!self.next.is_empty())
     }
 
-    /// If someone has truncated the file (logrotate's copytruncate), it is written from its beginning again.
+    /// Rewinds the current file if it was truncated, for example by logrotate's `copytruncate`.
     fn look_for_cut(&mut self) -> Result<()> {
         let Some(present) = self.file.as_mut().filter(|file| file.form == Form::Plain) else { return Ok(()) };
         let cut = present.length().and_then(|length| {
@@ -257,7 +256,7 @@ impl Reader {
     }
 }
 
-/// Puts the files where the last `wanted` lines begin. Returns the index of the first one that has any of them.
+/// Seeks to the start of the last `wanted` lines and returns the index of the first file to read.
 fn tail_start(all: &mut [LogFile], wanted: usize) -> std::io::Result<usize> {
     let mut missing = wanted;
     for (index, opened) in all.iter_mut().enumerate().rev() {
@@ -269,11 +268,11 @@ fn tail_start(all: &mut [LogFile], wanted: usize) -> std::io::Result<usize> {
     Ok(0)
 }
 
-/// Reports when something is written to the folder of a log.
+/// Watches the log directory for writes.
 enum Watch {
-    /// An inotify descriptor. For tokio, as for read(2), it behaves like the reading end of a pipe.
+    /// An inotify file descriptor, which Tokio can treat as the read end of a pipe.
     Kernel(pipe::Receiver),
-    /// There are no more inotify instances, so the log is checked periodically.
+    /// Polling fallback for when no inotify instance is available.
     Clock,
 }
 
@@ -304,12 +303,12 @@ impl Watch {
     }
 }
 
-/// Why following a log ends.
+/// The reason to stop following a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EndReason {
-    /// The process has ended.
+    /// The process exited.
     Over,
-    /// The engine closes, while the log continues.
+    /// The engine is shutting down while the container keeps running.
     Closing,
 }
 
@@ -319,7 +318,7 @@ pub(crate) fn stream(
     ended: impl Future<Output = EndReason> + Send + 'static,
     reader: impl Future<Output = Result<Reader>> + Send + 'static,
 ) -> mpsc::Receiver<Vec<Result<LogLine>>> {
-    // A batch is the result of one read, so a client that does not read uses little memory.
+    // Each batch holds a single read, which bounds the memory used for a stalled client.
     let (sender, receiver) = mpsc::channel(1);
     gantry_task::spawn(async move {
         let pumped = async { pump(reader.await?, &options, ended, &sender).await };
@@ -341,7 +340,7 @@ async fn pump(
     tokio::pin!(ended);
     let mut over = false;
     loop {
-        // A search for `since` sends nothing for long, and must not keep the thread.
+        // Skipping ahead to `since` can run for a long time without awaiting, so yield periodically.
         tokio::task::coop::consume_budget().await;
         let lines = reader.lines()?;
         if lines.is_empty() {
@@ -356,7 +355,7 @@ async fn pump(
                 more = reader.more(watch) => over = !more?,
                 end = &mut ended => match end {
                     EndReason::Over => over = true,
-                    EndReason::Closing => return Err(Error::Incomplete("the daemon stops, and the container goes on")),
+                    EndReason::Closing => return Err(Error::Incomplete("the daemon is shutting down while the container is still running")),
                 },
                 () = until_deadline(options.until) => return Ok(()),
                 () = sender.closed() => return Ok(()),

@@ -1,10 +1,10 @@
-//! The formats of container records, and the conversion from each to the next.
+//! Container record formats and the migrations between them.
 //!
-//! | format | since | what changed |
+//! | Format | Since | Change |
 //! |---|---|---|
-//! | 1 | 0.1 (December 2026) | `config` and `host` have the form of Docker's API |
-//! | 2 | 0.1 (December 2026) | `spec`, the engine's own specification |
-//! | 3 | 0.1 (December 2026) | `networks` are memberships, no longer Docker's endpoint settings |
+//! | 1 | 0.1 (December 2026) | `config` and `host` use Docker API types |
+//! | 2 | 0.1 (December 2026) | The engine's own `spec` replaces both |
+//! | 3 | 0.1 (December 2026) | `networks` holds memberships instead of Docker endpoint settings |
 
 use super::{FORMAT, Record};
 use gantry_api::config::{ContainerConfig, EndpointSettings, HostConfig, Invalid};
@@ -17,23 +17,23 @@ use gantry_runtime::monitor::report::mentions_lost_lease;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// Why a record cannot be read.
+/// An error from parsing a record.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FormatError {
-    /// A newer engine wrote it.
+    /// The record was written by a newer version.
     #[error(transparent)]
     Newer(#[from] NewerFormatError),
-    /// The document is damaged.
-    #[error("the record is damaged")]
+    /// The JSON is malformed.
+    #[error("the record is corrupt")]
     Damaged(#[from] serde_json::Error),
-    /// Its settings are invalid.
-    #[error("the record asks for what means nothing")]
+    /// The record contains invalid settings.
+    #[error("the record contains invalid settings")]
     Meaningless(#[from] Invalid),
 }
 
 type Document = Map<String, Value>;
 
-/// Reads a container's record in any format that ever existed.
+/// Parses a container record in the current or any earlier format.
 pub(super) fn container(bytes: &[u8]) -> Result<Record, FormatError> {
     let mut record = parse(bytes)?;
     record.state.lease_expired |= record.spec.leased && mentions_lost_lease(&record.state.error);
@@ -59,7 +59,7 @@ fn to_v2(record: &mut Document) -> Result<(), FormatError> {
     let mut take = |key: &str| record.remove(key).unwrap_or_default();
     let config: ContainerConfig = serde_json::from_value(take("config"))?;
     let host: HostConfig = serde_json::from_value(take("host"))?;
-    // The sandbox of a running container has this information.
+    // Ports are recovered from the running container's sandbox.
     drop(take("ports"));
     let spec = gantry_api::config::spec(config, host, ReadOnlyDepth::All)?;
     record.insert("spec".to_owned(), serde_json::to_value(spec)?);
@@ -72,12 +72,12 @@ fn to_v3(record: &mut Document) -> Result<(), FormatError> {
     for (name, mut settings) in serde_json::from_value::<BTreeMap<String, EndpointSettings>>(old)? {
         let ip =
             if settings.ip_address.is_empty() { &settings.global_ipv6_address } else { &settings.ip_address };
-        // A MAC address that was derived from the IP address was never requested.
+        // A MAC address derived from the IP address was generated, not user-specified.
         if ip.parse().is_ok_and(|ip| Mac::parse(&settings.mac_address) == Some(Mac::of_ip(ip))) {
             settings.mac_address.clear();
         }
         let network_id = NetworkId::parse(&std::mem::take(&mut settings.network_id)).unwrap_or_default();
-        // The sandbox of a running container has the endpoint.
+        // The endpoint is recovered from the running container's sandbox.
         let wanted = gantry_api::config::endpoint(settings)?;
         networks.insert(name, Membership { network_id, wanted, endpoint: None });
     }

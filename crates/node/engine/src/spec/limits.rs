@@ -1,36 +1,36 @@
-//! Resource limits: checks Docker's numbers, and converts them to those of an OCI configuration.
+//! Validates Docker resource limits and converts them to OCI resources.
 
 use crate::error::{Result, invalid, parameter};
 use gantry_model::container::{Resources, ThrottleDevice, Ulimit};
 use gantry_runtime::oci;
 use rustix::fs::FileType;
 
-/// With less memory, not even the start would work. Docker refuses it too.
+/// Minimum memory limit in bytes, as in Docker. A container cannot start with less.
 const MIN_MEMORY: i64 = 6 << 20;
 /// Default length of a CPU period in microseconds.
 const DEFAULT_CPU_PERIOD: i64 = 100_000;
 
-/// The resources of this host.
+/// Host capabilities that limits are validated against.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HostResources {
     /// Number of CPUs.
     pub cpus: i64,
-    /// The CPUs as a list, `0-3`; empty if unknown.
+    /// Online CPUs in cpuset list format, such as `0-3`. Empty if unknown.
     pub cpu_list: String,
-    /// The memory nodes as a list, `0`; empty if unknown.
+    /// Online memory nodes in cpuset list format. Empty if unknown.
     pub memory_nodes: String,
-    /// The highest possible limit for open files of a process; 0 if unknown.
+    /// Maximum per-process open file limit (`fs.nr_open`), or 0 if unknown.
     pub open_files: u64,
-    /// Whether groups of processes can have real-time slices.
+    /// Whether the kernel supports real-time group scheduling.
     pub realtime: bool,
 }
 
 impl HostResources {
-    /// Reads them from the kernel.
+    /// Reads the host's resources from the kernel.
     pub fn detect() -> Self {
         let list = |kind: &str| {
             let path = format!("/sys/devices/system/{kind}/online");
-            // A kernel without NUMA has no such file, and refuses memory nodes by itself.
+            // Kernels without NUMA lack the node list and reject memory nodes themselves.
             std::fs::read_to_string(path).map(|text| text.trim().to_owned()).unwrap_or_default()
         };
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
@@ -47,8 +47,8 @@ impl HostResources {
     }
 }
 
-/// Removes limits that this kernel does not support. Returns a warning for each. The unified hierarchy has neither swappiness nor a
-/// switch for the OOM killer.
+/// Removes unsupported limits and returns a warning for each. cgroup v2 supports neither swappiness nor
+/// disabling the OOM killer.
 pub(crate) fn drop_unsupported(r: &mut Resources, unified: bool) -> Vec<String> {
     let mut warnings = Vec::new();
     if unified && r.memory_swappiness.take().is_some_and(|value| value != -1) {
@@ -79,11 +79,12 @@ pub(crate) fn fixed(new: &Resources) -> Vec<String> {
         ("OomKillDisable", new.oom_kill_disable.is_some()),
         ("Ulimits", !new.ulimits.is_empty()),
     ];
-    let told = |name: &str| format!("{name} can't be changed once a container is made: it was ignored");
+    let told =
+        |name: &str| format!("{name} cannot be changed after the container is created and was ignored");
     given.iter().filter(|(_, given)| *given).map(|(name, _)| told(name)).collect()
 }
 
-/// Refuses contradictory or impossible limits.
+/// Rejects limits that are contradictory or that the host cannot satisfy.
 pub(crate) fn check(r: &Resources, available: &HostResources) -> Result<()> {
     let cpus = available.cpus;
     if r.cpu_shares < 0 {
@@ -166,8 +167,8 @@ pub(crate) fn check(r: &Resources, available: &HostResources) -> Result<()> {
     cpuset(("cpuset mems", "memory nodes"), &r.cpuset_mems, &available.memory_nodes)
 }
 
-/// Checks a list such as `0-2,4` against the available numbers. `names` are those of the field and of the
-/// listed objects.
+/// Validates a cpuset list such as `0-2,4` against `available`. `names` holds the field and resource names
+/// for error messages.
 fn cpuset(names: (&str, &str), text: &str, available: &str) -> Result<()> {
     if text.is_empty() {
         return Ok(());
@@ -189,7 +190,7 @@ fn cpuset(names: (&str, &str), text: &str, available: &str) -> Result<()> {
 
 /// Parses `0-2,4` as ranges.
 fn ranges(text: &str) -> Option<Vec<(u32, u32)>> {
-    // No kernel has more. The limit matters because every number in a range is checked.
+    // The kernel's maximum. Bounds the work, since every number in a range is checked.
     const MAX_CPUS: u32 = 8192;
     let one = |range: &str| {
         let (from, to) = range.split_once('-').unwrap_or((range, range));
@@ -199,7 +200,7 @@ fn ranges(text: &str) -> Option<Vec<(u32, u32)>> {
     text.split(',').map(one).collect()
 }
 
-/// Converts the limits to OCI's form, without device rules.
+/// Converts limits to OCI resources, excluding device rules.
 pub(crate) fn to_oci(r: &Resources) -> Result<oci::Resources> {
     let some = |n: i64| (n != 0).then_some(n);
     let positive = |n: i64| u64::try_from(n).ok().filter(|n| *n > 0);
@@ -239,7 +240,7 @@ pub(crate) fn to_oci(r: &Resources) -> Result<oci::Resources> {
     })
 }
 
-/// The limit for memory and swap together. The default is twice the memory limit.
+/// Returns the combined memory and swap limit, which defaults to twice the memory limit.
 pub(crate) fn swap(r: &Resources) -> Option<i64> {
     match (r.memory, r.memory_swap) {
         (memory, 0) if memory > 0 => Some(memory.saturating_mul(2)),
@@ -277,7 +278,7 @@ fn block_io(r: &Resources) -> Result<Option<oci::BlockIo>> {
     Ok((limits != oci::BlockIo::default()).then_some(limits))
 }
 
-/// Major and minor number of a device node on the host.
+/// Returns the major and minor numbers of a host device node.
 fn device_number(path: &str, wanted: FileType) -> Result<(i64, i64)> {
     let stat = rustix::fs::stat(path)
         .map_err(|error| invalid(format!("error gathering device information of {path:?}"), error))?;
@@ -287,7 +288,7 @@ fn device_number(path: &str, wanted: FileType) -> Result<(i64, i64)> {
     Ok((i64::from(rustix::fs::major(stat.st_rdev)), i64::from(rustix::fs::minor(stat.st_rdev))))
 }
 
-/// Converts ulimits to OCI's form. The container's own override the defaults.
+/// Converts ulimits to OCI rlimits. Entries in `own` override `defaults`.
 pub(crate) fn rlimits(own: &[Ulimit], defaults: &[Ulimit]) -> Result<Vec<oci::Rlimit>> {
     const NAMES: [&str; 16] = [
         "as",
@@ -327,7 +328,7 @@ pub(crate) fn rlimits(own: &[Ulimit], defaults: &[Ulimit]) -> Result<Vec<oci::Rl
         .collect()
 }
 
-/// The limits after a `docker update`: `old`, with the fields that `new` sets.
+/// Merges the fields set in `new` into `old`, as `docker update` does.
 pub(crate) fn updated(old: &Resources, new: &Resources) -> Resources {
     let mut merged = old.clone();
     let take = |mine: &mut i64, other: i64| {
@@ -448,7 +449,7 @@ mod tests {
         assert_eq!(drop_unsupported(&mut r, false).len(), 1, "no memory limit");
         assert_eq!(r, asked);
         assert!(fixed(&Resources { memory: 7 << 20, ..Resources::default() }).is_empty());
-        assert!(fixed(&asked)[0].starts_with("MemorySwappiness can't be changed"));
+        assert!(fixed(&asked)[0].starts_with("MemorySwappiness cannot be changed"));
     }
 
     #[test]

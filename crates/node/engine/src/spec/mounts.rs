@@ -1,5 +1,5 @@
-//! The mounts in a container's OCI configuration: first Docker's default ones, then the engine's files and
-//! those of the user, with each folder before its children.
+//! Builds the mounts of the OCI spec: Docker's defaults first, then engine and user mounts with parents
+//! before children.
 
 use super::{Environment, INIT};
 use gantry_model::container::{
@@ -8,11 +8,11 @@ use gantry_model::container::{
 use gantry_runtime::oci::{self, defaults};
 use std::path::Path;
 
-/// All mounts in the order in which they are made.
+/// Returns all mounts in mount order.
 pub(super) fn all(spec: &Spec, around: &Environment, writable_cgroups: bool) -> Vec<oci::Mount> {
     let asked = asked(spec, around);
     let covered = |path: &str| asked.iter().any(|mount| mount.destination == path);
-    // If the user mounts his own /dev, the default mounts below it are left out.
+    // A user-supplied /dev replaces the default mounts beneath it.
     let own_dev = covered("/dev");
     let mut list: Vec<oci::Mount> = defaults::mounts()
         .into_iter()
@@ -35,7 +35,7 @@ pub(super) fn all(spec: &Spec, around: &Environment, writable_cgroups: bool) -> 
     list
 }
 
-/// The user's mounts, and the engine's files for this container.
+/// Returns the user's mounts and the bind mounts of engine-managed files.
 fn asked(spec: &Spec, around: &Environment) -> Vec<oci::Mount> {
     let covered = |path: &str| around.mounts.iter().any(|(mount, _)| mount.destination == path);
     let mut list: Vec<oci::Mount> = around.mounts.iter().map(|(mount, source)| one(mount, source)).collect();
@@ -53,7 +53,7 @@ fn asked(spec: &Spec, around: &Environment) -> Vec<oci::Mount> {
     list
 }
 
-/// If a mount propagates, the root mount must propagate too.
+/// Returns the rootfs propagation mode required by any shared or slave mounts.
 pub(super) fn rootfs_propagation(around: &Environment) -> Option<String> {
     let has = |kinds: [Propagation; 2]| around.mounts.iter().any(|(m, _)| kinds.contains(&m.propagation));
     if has([Propagation::Shared, Propagation::Rshared]) {
@@ -108,7 +108,7 @@ fn one(mount: &ContainerMount, source: &Path) -> oci::Mount {
             let alone = matches!(mount.source, Source::Bind { non_recursive: true, .. });
             let kind = if alone { "bind" } else { "rbind" };
             let top = matches!(mount.source, Source::Bind { read_only: ReadOnlyDepth::Top, .. });
-            // If no option is given, a mount that is read-only on the host stays read-only.
+            // Omit `rw` so that a mount that is read-only on the host stays read-only.
             let options = match (mount.rw, top) {
                 (true, _) => &[kind, propagation][..],
                 (false, true) => &[kind, propagation, "ro"],

@@ -1,22 +1,23 @@
-//! What a quality class asks of a container's cgroup. Its network is the sandbox's matter.
+//! Translates a QoS class to cgroup settings. Network rates are applied by the sandbox.
 
 use crate::error::{Result, io, parameter};
 use gantry_model::container::{NetworkMode, Spec};
 use gantry_runtime::oci;
 
-/// Adds the class to the limits. What the container says itself about shares or a disk counts.
+/// Applies the QoS class to `resources`. The container's own CPU shares and per-device limits take
+/// precedence.
 pub(super) fn apply(spec: &Spec, has_v2: bool, resources: &mut oci::Resources) -> Result<()> {
     let Some(class) = &spec.class else { return Ok(()) };
     if class.network.has_numbers() && matches!(spec.network, NetworkMode::Host | NetworkMode::Container(_)) {
         return Err(parameter(format!(
-            "class {} has rates, and this container has no network of its own",
+            "class {} sets network rates, but the container has no network of its own",
             class.name
         )));
     }
     if class.cpu_shares > 0 {
         resources.cpu.get_or_insert_default().shares.get_or_insert(class.cpu_shares);
     }
-    // cgroup v1 can't protect memory: above its soft limit, a group is even reclaimed first.
+    // cgroup v1 has no memory protection: a cgroup above its soft limit is actually reclaimed first.
     if class.memory_protection > 0 && has_v2 {
         let low = resources.memory.get_or_insert_default().reservation.get_or_insert(0);
         *low = class.memory_protection.cast_signed().max(*low);
@@ -45,7 +46,7 @@ pub(super) fn apply(spec: &Spec, has_v2: bool, resources: &mut oci::Resources) -
     if class.disk_latency > 0 {
         if !has_v2 {
             return Err(parameter(format!(
-                "class {}: disk-latency needs cgroup v2, and this node has v1",
+                "class {}: disk-latency needs cgroup v2, but this node uses v1",
                 class.name
             )));
         }

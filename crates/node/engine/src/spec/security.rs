@@ -1,4 +1,4 @@
-//! A container's rights: its capabilities and its system call filter.
+//! Container capabilities and seccomp filters.
 
 use crate::error::{Result, invalid, parameter};
 use gantry_linux::capability::CapSet;
@@ -7,8 +7,8 @@ use gantry_runtime::oci::{self, SeccompAction, SyscallArg, SyscallRule, defaults
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// Combines a container's own options with the defaults. A privileged container has only a filter that it
-/// names itself.
+/// Merges a container's security options with the defaults. Privileged containers do not inherit the default
+/// seccomp profile.
 pub(crate) fn options(own: &Security, defaults: &SecurityOptions) -> SecurityOptions {
     let asked = own.options.clone();
     let seccomp = defaults.seccomp.clone().filter(|_| !own.privileged);
@@ -20,7 +20,7 @@ pub(crate) fn options(own: &Security, defaults: &SecurityOptions) -> SecurityOpt
     }
 }
 
-/// The system call filter of a container with these options and capabilities.
+/// Builds the seccomp filter, or returns `None` if the container is unconfined.
 pub(crate) fn filter(
     options: &SecurityOptions,
     privileged: bool,
@@ -34,13 +34,14 @@ pub(crate) fn filter(
     }
 }
 
-/// Refuses invalid options before anything is created.
+/// Validates capability names and the seccomp profile.
 pub(crate) fn check(security: &Security) -> Result<()> {
     let capabilities = capabilities(security)?;
     filter(&security.options, security.privileged, &capabilities).map(drop)
 }
 
-/// The capabilities of a container's processes. With a limit for what it sends, it must ask for `NET_RAW`: a packet socket can pass the limit by.
+/// Returns a container's effective capabilities. With an egress rate limit, `NET_RAW` must be added
+/// explicitly, because packet sockets can bypass the limit.
 pub(crate) fn granted(spec: &gantry_model::container::Spec) -> Result<Vec<String>> {
     let mut security = spec.security.clone();
     if spec.class.as_ref().is_some_and(|class| class.network.outward.limit > 0) {
@@ -49,7 +50,7 @@ pub(crate) fn granted(spec: &gantry_model::container::Spec) -> Result<Vec<String
     capabilities(&security)
 }
 
-/// The capabilities of a container: Docker's default, without the dropped ones, and with the added ones.
+/// Applies `cap_drop` and `cap_add` to Docker's default capabilities.
 pub(crate) fn capabilities(security: &Security) -> Result<Vec<String>> {
     let all = defaults::all_capabilities();
     if security.privileged {
@@ -73,19 +74,19 @@ pub(crate) fn capabilities(security: &Security) -> Result<Vec<String>> {
     Ok(set)
 }
 
-/// All capabilities that this process can give. It cannot give those that it does not have (in a container,
-/// for example).
+/// Returns the capabilities that the engine holds and can therefore grant. The set may be reduced, for
+/// example inside a container.
 pub(crate) fn grantable() -> Vec<String> {
     let own: Vec<&str> = CapSet::permitted().iter().map(|cap| cap.name()).collect();
     let all = defaults::all_capabilities();
-    // If this process has none, it cannot start containers anyway. Then all are allowed, so that tests of
-    // this module need no privileges.
+    // Without any capabilities no container can start anyway. Return all of them so that unit tests can run
+    // unprivileged.
     if own.is_empty() { all } else { all.into_iter().filter(|name| own.contains(&name.as_str())).collect() }
 }
 
 const ALL: &str = "ALL";
 
-/// Normalises a name: `net_admin` and `CAP_NET_ADMIN` become `CAP_NET_ADMIN`.
+/// Normalizes a capability name, such as `net_admin` to `CAP_NET_ADMIN`.
 fn normal(name: &str, all: &[String]) -> Result<String> {
     let upper = name.trim().to_ascii_uppercase();
     if upper == ALL || upper == "CAP_ALL" {
@@ -95,7 +96,7 @@ fn normal(name: &str, all: &[String]) -> Result<String> {
     if all.contains(&full) { Ok(full) } else { Err(parameter(format!("unknown capability: \"{name}\""))) }
 }
 
-/// A profile in Docker's format: OCI's format with conditions.
+/// A seccomp profile in Docker's format, which extends the OCI format with conditional rules.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Profile {

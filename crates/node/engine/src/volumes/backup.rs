@@ -1,12 +1,13 @@
-//! A backup is the content of a volume as one stream: a tar in zstd, which the stock tools can unpack.
+//! Volume backup and restore. A backup is a zstd-compressed tar stream that standard tools can extract.
 //!
 //! ```text
-//! a skippable frame (RFC 8878, 3.1.2)    the digest of the JSON that follows, then {"format": 1, "labels": {…}}
-//! one frame with a checksum              the tar; its first entry is the volume's folder itself
+//! skippable frame (RFC 8878, 3.1.2)   digest of the JSON, then {"format": 1, "labels": {…}}
+//! zstd frame with a checksum          tar archive; the first entry is the volume root
 //! ```
 //!
-//! A restore unpacks beside the volumes, reads the stream to its end, and only then gives the folder its name. The folder is
-//! in `leaving`, which the next start empties. So a restore that is interrupted leaves the volume as it was.
+//! A restore extracts into a temporary directory and renames it into place only after reading the whole
+//! stream, so an interrupted restore leaves the volume unchanged. The directory is in `leaving`, which is
+//! emptied on the next start.
 
 use super::{LOCAL, Volumes, local, run_to_completion};
 use crate::context::{blocking, random_id};
@@ -29,56 +30,69 @@ use std::path::Path;
 use tokio::io::AsyncRead;
 use tokio_util::io::{ReaderStream, StreamReader};
 
-/// One of the 16 numbers that begin a skippable frame.
+/// One of the 16 magic numbers for zstd skippable frames.
 const MAGIC: [u8; 4] = 0x184D_2A57_u32.to_le_bytes();
 const FORMAT: u32 = 1;
-/// More than the labels that the API accepts.
+/// Large enough for any set of labels that the API accepts.
 const MAX_HEADER_BYTES: u32 = 16 << 20;
 const CHUNK_SIZE: usize = 128 << 10;
 
-/// What a backup says about its volume. Driver and options are not in it: they name devices and servers of one machine.
+/// Volume metadata stored in a backup. The driver and options are omitted because they refer to host-specific
+/// devices and servers.
 #[derive(Debug, Serialize, Deserialize)]
 struct BackupHeader {
     format: u32,
     labels: BTreeMap<String, String>,
 }
 
-/// What a restore does if the volume has files.
+/// How a restore handles a volume that is not empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OverwritePolicy {
-    /// It fails.
+    /// Fail without changing the volume.
     Refuse,
-    /// It removes them.
+    /// Replace the existing contents.
     Replace,
 }
 
 impl Volumes {
-    /// Streams a backup of a volume of any driver. If packing fails, the stream ends with an error.
+    /// Streams a backup of a volume, regardless of its driver.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the volume does not exist or cannot be mounted. Archiving errors are reported at the end of
+    /// the stream.
     pub async fn backup(&self, name: &str) -> Result<impl AsyncRead + Send + use<>> {
         let mut labels = self.inspect(name).await?.labels;
-        // A volume that is restored under a name is not one that `prune` may take.
+        // The restored volume will be named, so `prune` must not treat it as anonymous.
         labels.remove(super::ANONYMOUS_LABEL);
         let (this, volume) = (self.clone(), name.to_owned());
         let (root, visit) = blocking("opening a volume", move || this.mount_temporarily(&volume)).await?;
-        let (near, far) = UnixStream::pair().map_err(io("make a pipe for", name))?;
+        let (near, far) = UnixStream::pair().map_err(io("create a pipe for", name))?;
         let packing = gantry_task::spawn_blocking(move || {
             let packed = write(&root, &BackupHeader { format: FORMAT, labels }, far);
             drop((root, visit));
             packed
         });
-        near.set_nonblocking(true).map_err(io("make a pipe for", name))?;
-        let near = tokio::net::UnixStream::from_std(near).map_err(io("make a pipe for", name))?;
+        near.set_nonblocking(true).map_err(io("create a pipe for", name))?;
+        let near = tokio::net::UnixStream::from_std(near).map_err(io("create a pipe for", name))?;
         let volume = name.to_owned();
         let end = stream::once(async move {
             let packed = packing.await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
-            let packed =
-                packed.inspect_err(|error| tracing::warn!(volume, error = whole(error), "back up a volume"));
+            let packed = packed.inspect_err(|error| {
+                tracing::warn!(volume, error = whole(error), "failed to back up volume")
+            });
             packed.map(|()| bytes::Bytes::new())
         });
         Ok(StreamReader::new(ReaderStream::with_capacity(near, CHUNK_SIZE).chain(end)))
     }
 
-    /// Gives a volume the content of a backup, all at once. A new volume gets the labels of the backup, too.
+    /// Atomically replaces a volume's contents with a backup. If the volume does not exist, it is created
+    /// with the backup's labels.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`Self::check_restore`] fails, the backup is corrupt, truncated or in a newer format, or the
+    /// files cannot be written.
     pub async fn restore(
         &self,
         name: &str,
@@ -87,12 +101,15 @@ impl Volumes {
     ) -> Result<VolumeView> {
         self.check_restore(name, occupied)?;
         let (this, name) = (self.clone(), name.to_owned());
-        // No volume can have this name.
+        // The leading dot avoids collisions with volume names.
         let stage = self.inner.context.config.data_dir.join("leaving").join(format!(".{}", random_id()?));
         run_to_completion("restoring a volume", async move {
             let restored = this.restore_through(&stage, name, backup, occupied).await;
             if let Err(error) = this.inner.context.discard(&stage) {
-                tracing::warn!(error = error.full_message(), "files of a restore stay until the next start");
+                tracing::warn!(
+                    error = error.full_message(),
+                    "failed to remove temporary restore files; will retry on the next start"
+                );
             }
             restored
         })
@@ -109,7 +126,7 @@ impl Volumes {
         let (content, volume) = (stage.join("_data"), name.clone());
         let target = content.clone();
         let head = blocking("unpacking a backup", move || read(backup, &target, &volume)).await?;
-        // Containers get their volumes under this lock, too.
+        // Container creation takes the same lock, so no new references can appear.
         let _alone = self.inner.locks.acquire(&name).await;
         self.check_restore(&name, occupied)?;
         let own = self.driver(LOCAL).path(&name);
@@ -119,7 +136,7 @@ impl Volumes {
             rename(&content, &own, RenameFlags::EXCHANGE)?;
             return Ok(self.view(record));
         }
-        // If the engine dies before the record is written, the next one finds a complete volume.
+        // If the engine crashes before writing the record, it adopts the complete volume on restart.
         rename(stage, dir, RenameFlags::empty())?;
         let (driver, labels) = (LOCAL.to_owned(), head.labels);
         let request = VolumeRequest { name: Some(name.clone()), driver, options: BTreeMap::new(), labels };
@@ -129,7 +146,12 @@ impl Volumes {
         }
     }
 
-    /// Refuses a volume whose content can't be exchanged in one step, or must not be.
+    /// Checks whether a backup can be restored to the named volume.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name is invalid, or if the volume is being moved, is in use, has a plugin driver or
+    /// options, or is not empty and `occupied` forbids replacing it.
     pub fn check_restore(&self, name: &str, occupied: OverwritePolicy) -> Result<()> {
         check_volume_name(name).map_err(rejected)?;
         self.check_not_moving(name)?;
@@ -171,28 +193,28 @@ fn read_header(backup: &mut impl Read) -> std::io::Result<BackupHeader> {
     let (mut magic, mut length, mut digest) = ([0; 4], [0; 4], [0; 32]);
     backup.read_exact(&mut magic)?;
     if magic != MAGIC {
-        return Err(std::io::Error::other("it does not begin as those of `gantry volume backup` do"));
+        return Err(std::io::Error::other("not a backup created by `gantry volume backup`"));
     }
     backup.read_exact(&mut length)?;
     backup.read_exact(&mut digest)?;
     let (length, mut text) = (u32::from_le_bytes(length).clamp(32, MAX_HEADER_BYTES), Vec::new());
     backup.take(u64::from(length - 32)).read_to_end(&mut text)?;
     if *Digest::from_content(&text).as_bytes() != digest {
-        return Err(std::io::Error::other("its head does not match its checksum"));
+        return Err(std::io::Error::other("header checksum mismatch"));
     }
     Ok(serde_json::from_slice(&text)?)
 }
 
-/// Unpacks a backup into a new folder, and waits until the disk has it.
+/// Extracts a backup into a new directory and syncs it to disk.
 fn read(mut backup: impl Read, dir: &Path, volume: &str) -> Result<BackupHeader> {
     let damaged = |error: Cause| {
-        invalid(format!("restore volume {volume}: the backup is damaged or incomplete"), error)
+        invalid(format!("cannot restore volume {volume}: the backup is damaged or incomplete"), error)
     };
     let head = read_header(&mut backup).map_err(|error| damaged(error.into()))?;
     let known = format::FormatHeader { format: head.format }.check(FORMAT);
-    known.map_err(|newer| invalid(format!("restore volume {volume}"), newer))?;
-    std::fs::create_dir_all(dir).map_err(io("create folder", dir))?;
-    let decoder = zstd::Decoder::new(backup).map_err(io("begin to unpack into", dir))?;
+    known.map_err(|newer| invalid(format!("cannot restore volume {volume}"), newer))?;
+    std::fs::create_dir_all(dir).map_err(io("create directory", dir))?;
+    let decoder = zstd::Decoder::new(backup).map_err(io("start extracting into", dir))?;
     let mut tar = BufReader::with_capacity(CHUNK_SIZE, decoder);
     let limits = Limits { entries: u64::MAX, bytes: u64::MAX, ..Limits::default() };
     let unpacked = unpack(&mut TarReader::new(&mut tar), Root::open(dir)?, &limits, Whiteouts::Literal);
@@ -201,13 +223,13 @@ fn read(mut backup: impl Read, dir: &Path, volume: &str) -> Result<BackupHeader>
             return Err(io("restore volume", volume)(std::io::Error::other(error)));
         }
         Err(error) => return Err(damaged(error.into())),
-        // No frame at all is not an error to zstd.
+        // zstd does not report a missing frame as an error.
         Ok(done) if done.entries == 0 => {
             return Err(damaged(std::io::Error::from(ErrorKind::UnexpectedEof).into()));
         }
         Ok(_) => {}
     }
-    // The checksum is behind the end of the tar.
+    // Drain the stream to verify the checksum, which follows the tar data.
     std::io::copy(&mut tar, &mut std::io::sink()).map_err(|error| damaged(error.into()))?;
     File::open(dir).and_then(|open| Ok(rustix::fs::syncfs(open)?)).map_err(io("sync", dir))?;
     Ok(head)
@@ -227,7 +249,7 @@ mod tests {
         let mut newer = Vec::new();
         write(&Root::open(dir.path()).unwrap(), &BackupHeader { format: 99, ..head }, &mut newer).unwrap();
         let refusal = read(newer.as_slice(), dir.path(), "v").unwrap_err().full_message();
-        assert!(refusal.starts_with("restore volume v: format 99 is newer"), "{refusal}");
+        assert!(refusal.starts_with("cannot restore volume v: format 99 is newer"), "{refusal}");
     }
 
     #[test]
@@ -250,7 +272,7 @@ mod tests {
             assert_eq!(restored(format!("cut-{at}"), &backup[..at]), None, "{at} bytes");
             let mut changed = backup.clone();
             changed[at] ^= 0x41;
-            // Some bits, such as the size of the window, do not change the content.
+            // Some bits, such as the window size, do not affect the content.
             let outcome = restored(format!("changed-{at}"), &changed);
             assert!(outcome.is_none() || outcome == sound, "byte {at}");
         }

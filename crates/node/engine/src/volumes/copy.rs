@@ -1,4 +1,4 @@
-//! Copies an image's files at a path into a volume.
+//! Copies a directory from an image into a volume.
 
 use crate::error::{Result, io};
 use crate::rootfs::{mount_error, root_of};
@@ -14,7 +14,7 @@ pub(super) fn copy_up(lower: &[PathBuf], path: &str, target: Root, volume: &Path
     copy_tree(source, target, volume)
 }
 
-/// The folder at a path of an image; `None` if the path does not exist, or is not a folder.
+/// Opens a directory in an image. Returns `None` if the path is missing or not a directory.
 pub(super) fn source(lower: &[PathBuf], path: &str) -> Result<Option<Root>> {
     use std::io::ErrorKind::{NotADirectory, NotFound};
     match mount_layers(lower)?.subroot(path.trim_start_matches('/')) {
@@ -31,9 +31,9 @@ fn copy_attributes(source: &Root, target: &Root) -> Result<()> {
     Ok(())
 }
 
-/// Packs one tree and unpacks it into another. Both run at the same time, connected by a socket.
+/// Copies a tree by streaming a tar archive between two threads.
 fn copy_tree(source: Root, target: Root, name: &Path) -> Result<()> {
-    let (from, to) = std::os::unix::net::UnixStream::pair().map_err(io("make a pipe for", name))?;
+    let (from, to) = std::os::unix::net::UnixStream::pair().map_err(io("create a pipe for", name))?;
     let packer = std::thread::spawn(move || {
         let mut out = std::io::BufWriter::with_capacity(128 * 1024, to);
         gantry_images::pack::pack(&source, &mut out, gantry_images::unpack::Whiteouts::Literal)
@@ -49,12 +49,13 @@ fn copy_tree(source: Root, target: Root, name: &Path) -> Result<()> {
         gantry_images::unpack::Whiteouts::Literal,
     );
     drop(archive);
-    let packed = packer.join().unwrap_or_else(|_| Err(std::io::Error::other("the packing thread ended")));
+    let packed =
+        packer.join().unwrap_or_else(|_| Err(std::io::Error::other("the archiving thread panicked")));
     let copied = packed.and(unpacked.map(drop).map_err(std::io::Error::other));
     copied.map_err(io("copy the image's content into", name))
 }
 
-/// A read-only mount of only the image's layers, for the first content of volumes.
+/// Opens a read-only view of the image layers.
 fn mount_layers(lower: &[PathBuf]) -> Result<Root> {
     match lower {
         // An overlay without an upper layer needs at least two lower ones.

@@ -1,4 +1,4 @@
-//! Volume drivers, which store the content of volumes. A driver is chosen by its name.
+//! The interface between the engine and volume drivers.
 
 use crate::error::Result;
 use gantry_plugin::HostPath;
@@ -6,54 +6,85 @@ use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Options of a volume in the user's form.
+/// Driver options as specified by the user.
 pub type Options = BTreeMap<String, String>;
 
-/// A volume that a driver has but the engine does not know.
+/// A volume that exists in a driver but has no engine record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiscoveredVolume {
-    /// Its name.
+    /// Volume name.
     pub name: String,
-    /// When it was created, if that is known.
+    /// Creation time, or the discovery time if unknown.
     pub created: Timestamp,
 }
 
-/// Stores the content of volumes. All methods may block. A volume is created and removed by one call at a time.
+/// A storage backend for volumes. All methods may block. The engine serializes create and remove calls for
+/// each volume.
 ///
-/// A removal has two steps, so that nothing is lost if the engine dies in between. The content is set aside,
-/// the engine removes its record, and then the content is discarded. A driver that cannot do this removes the
-/// content in the first step.
+/// Removal has two phases for crash safety: the driver sets the data aside, the engine deletes its record,
+/// and the driver then discards the data. A driver that cannot do this deletes the data in the first phase.
 pub trait VolumeDriver: Send + Sync + 'static {
-    /// Refuses options that have no effect.
+    /// Validates volume options.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an option is unknown, unsupported or has an invalid value.
     fn check(&self, options: &Options) -> Result<()>;
 
-    /// Creates a volume. An existing one is not changed.
+    /// Creates a volume, leaving an existing one unchanged.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the storage cannot be allocated or the options cannot be applied.
     fn create(&self, name: &str, options: &Options) -> Result<()>;
 
-    /// The path of the content while the volume is mounted; empty if that is not known in advance.
+    /// Returns the path of the volume's data when mounted, or an empty path if it is not known in advance.
     fn path(&self, name: &str) -> PathBuf;
 
-    /// Makes the content available for one user, who may have it already. Several users may ask at the same time.
+    /// Mounts the volume for `user`. Must be idempotent and safe to call concurrently for different users.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the backing storage is unavailable or rejects the mount options.
     fn mount(&self, name: &str, options: &Options, user: &str) -> Result<HostPath>;
 
-    /// Ends one use, which may never have begun.
+    /// Releases the mount held by `user`. May be called without a matching mount.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the backing file system cannot be unmounted.
     fn unmount(&self, name: &str, options: &Options, user: &str) -> Result<()>;
 
-    /// Starts a removal. After this, a new volume with the same name would be empty.
+    /// Begins a removal. Afterward, a new volume with the same name would be empty.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the data cannot be unmounted or moved, or the backend rejects the removal.
     fn set_aside(&self, name: &str) -> Result<()>;
 
-    /// Undoes the start of a removal.
+    /// Rolls back [`Self::set_aside`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the data cannot be moved back to its original location.
     fn put_back(&self, name: &str) -> Result<()>;
 
     /// Completes a removal.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the data that was set aside cannot be deleted.
     fn discard(&self, name: &str) -> Result<()>;
 
-    /// The path of a file which marks that an empty volume is being filled from an image; `None`: volumes
-    /// with these options are never filled.
+    /// Returns the path of the marker file that exists while the volume is being populated from an image.
+    /// Returns `None` if volumes with these options are never populated.
     fn filling_mark(&self, name: &str, options: &Options) -> Option<PathBuf>;
 
-    /// Volumes of the driver that the engine does not know. Removals that a dead engine had started are first
-    /// completed or undone.
+    /// Lists the volumes that have no engine record, after completing or rolling back interrupted removals.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the storage cannot be listed or an interrupted removal cannot be completed.
     fn found(&self, _is_known: &dyn Fn(&str) -> bool) -> Result<Vec<DiscoveredVolume>> {
         Ok(Vec::new())
     }

@@ -1,8 +1,7 @@
-//! The first content of a volume: the image's files at the path where the volume is mounted.
+//! Populates an empty volume with the image's files at the mount destination.
 //!
-//! A mark says that a volume is being filled. If the process dies meanwhile, the mark stays, and the next
-//! container that is created with the volume fills it again. Once a container has started with the volume,
-//! its content belongs to the container.
+//! A marker file exists during the copy. After a crash, the marker makes the next container created with the
+//! volume repeat the copy. Starting a container clears the marker, so that its data is never overwritten.
 
 use super::{Volumes, copy};
 use crate::context::blocking;
@@ -12,19 +11,19 @@ use gantry_linux::root::Root;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// The files to copy, and their target.
+/// Source and destination for populating a volume.
 pub(super) struct Content<'a> {
     /// Layers of the image, topmost first.
     pub lower: &'a [PathBuf],
     /// Path in the image.
     pub path: &'a str,
-    /// Folder in the volume; empty for the whole volume.
+    /// Destination directory in the volume. Empty for the volume root.
     pub subpath: &'a str,
 }
 
 impl Volumes {
-    /// Fills an empty volume, or an empty folder in it, for a container that is being created. The caller
-    /// must hold the volume's lock.
+    /// Populates an empty volume or subpath during container creation. The caller must hold the volume's
+    /// lock.
     pub(super) async fn fill(&self, record: &VolumeRecord, content: Content<'_>) -> Result<()> {
         let Some(mark) = self.driver(&record.driver).filling_mark(&record.name, &record.options) else {
             return Ok(());
@@ -34,7 +33,7 @@ impl Volumes {
         let (lower, inside) = (content.lower.to_vec(), content.path.to_owned());
         let subpath = content.subpath.to_owned();
         blocking("copying into a volume", move || {
-            // The mount of a plug-in may attach a disk.
+            // Mounting a plugin volume may attach a disk, so skip it if there is nothing to copy.
             if is_external && copy::source(&lower, &inside)?.is_none() {
                 return Ok(());
             }
@@ -44,11 +43,10 @@ impl Volumes {
         .await
     }
 
-    /// Removes the mark when a container starts with the volume. From now on the content belongs to the
-    /// container.
+    /// Clears the marker when a container starts, so that its data is not overwritten by a repeated copy.
     pub(super) fn take_over(&self, record: &VolumeRecord) {
         if let Some(mark) = self.driver(&record.driver).filling_mark(&record.name, &record.options) {
-            // Usually there is no mark. If it cannot be removed, it matters only if the volume becomes empty
+            // The marker usually does not exist. A failed removal only matters if the volume becomes empty
             // again.
             let _ = std::fs::remove_file(mark);
         }
@@ -58,7 +56,7 @@ impl Volumes {
 fn fill(root: &Root, mark: &Path, subpath: &str, lower: &[PathBuf], inside: &str) -> Result<()> {
     let target = match root.subroot(subpath) {
         Ok(target) => target,
-        // If the folder is missing, the start reports it. If it is a file, it already has content.
+        // A missing subpath is reported when the container starts, and a file needs no populating.
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(()),
         Err(error) => return Err(Error::Root(error)),
     };

@@ -1,4 +1,4 @@
-//! What a collector has to know about volumes, and the removal that it uses.
+//! Garbage collection support for volumes.
 
 use super::{LOCAL, Volumes};
 use crate::context::blocking;
@@ -9,28 +9,28 @@ use crate::request::{Filters, VolumeView};
 use gantry_model::id::ContainerId;
 use jiff::Timestamp;
 
-/// A volume, with what decides about its collection.
+/// A volume and its references, as input to garbage collection.
 #[derive(Debug, Clone)]
 pub struct VolumeGcInfo {
-    /// The volume.
+    /// Volume metadata.
     pub volume: VolumeView,
-    /// The ids of the containers that refer to it.
+    /// IDs of the containers that reference the volume.
     pub containers: Vec<ContainerId>,
 }
 
-/// What is in a volume.
+/// Summary of a volume's contents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Contents {
-    /// Nothing.
+    /// The volume is empty.
     Empty,
-    /// Files of so many bytes.
+    /// The volume contains files that use this many bytes.
     Files(u64),
-    /// It only leads to another place: by its driver, its options, a mount or a link.
+    /// The data is stored elsewhere, through a plugin, mount options, a mount point or a symlink.
     Elsewhere,
 }
 
 impl VolumeView {
-    /// Looks into the volume. Blocks.
+    /// Examines the volume's contents. Blocking.
     pub fn contents(&self) -> Contents {
         let mut dirs = self.mountpoint.ancestors().take(2);
         let leads_away = dirs.any(|dir| dir.is_symlink() || is_mount_point(dir));
@@ -45,7 +45,11 @@ impl VolumeView {
 }
 
 impl Volumes {
-    /// All volumes with their users.
+    /// Returns all volumes with the containers that reference them.
+    ///
+    /// # Errors
+    ///
+    /// Currently never fails, since the volumes are listed without filters.
     pub fn gc_info(&self) -> Result<Vec<VolumeGcInfo>> {
         let mut users = self.users();
         let stock = |volume: VolumeView| {
@@ -55,10 +59,15 @@ impl Volumes {
         Ok(self.list(&Filters::new())?.into_iter().map(stock).collect())
     }
 
-    /// Removes an anonymous volume for a collector, unless it was used since it was seen. Returns whether it did.
+    /// Garbage-collects an anonymous volume if it has not been used since the snapshot `seen`. Returns
+    /// whether it was removed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the volume's data or record cannot be deleted.
     pub async fn collect(&self, seen: &VolumeView, contents: Contents) -> Result<bool> {
         let _alone = self.inner.locks.acquire(&seen.name).await;
-        // A container notes its release before it lets go, so the users are looked at first.
+        // Check references first, because a container records its release time before dropping its reference.
         let is_used = self.inner.users.lock().contains_key(&seen.name);
         let is_same = |now: &VolumeRecord| (now.created, now.released) == (seen.created, seen.released);
         let Some(record) = self.known(&seen.name).filter(|now| now.anonymous && !is_used && is_same(now))
@@ -66,14 +75,14 @@ impl Volumes {
             return Ok(false);
         };
         let view = seen.clone();
-        if blocking("looking into a volume", move || Ok(view.contents())).await? != contents {
+        if blocking("inspecting a volume", move || Ok(view.contents())).await? != contents {
             return Ok(false);
         }
         self.drop_unused(record).await.map(|()| true)
     }
 
-    /// Notes that a container which is being removed has used volumes that other containers left. It is still their user,
-    /// so nobody removes them meanwhile.
+    /// Updates the release time of ownerless anonymous volumes used by a container that is being removed. The
+    /// container still references them, so they cannot be removed concurrently.
     pub(crate) fn record_release(&self, container: &ContainerId, used: Timestamp) {
         let users = self.inner.users.lock();
         let own: Vec<String> = users

@@ -1,5 +1,5 @@
-//! The id of a local volume, in `<data>/volumes/<name>/id`. With it, a cluster tells its data from another volume that
-//! has the same name. The file is beside the data, so that it is lost, copied and restored together with it.
+//! Local volume IDs, stored in `<data>/volumes/<name>/id`. The cluster uses them to distinguish volumes that
+//! have the same name. The file sits next to the data so that both are lost, copied and restored together.
 
 use super::{Volumes, local};
 use crate::context::{blocking, random_id};
@@ -10,14 +10,14 @@ use std::io::Write;
 use std::path::Path;
 
 pub(super) const ID_FILE: &str = "id";
-/// In hexadecimal digits.
+/// ID length in hex digits.
 const ID_LEN: usize = 16;
 
 pub(super) fn is_bound(record: &VolumeRecord) -> bool {
     is_node_bound(&record.driver, &record.options, &record.labels)
 }
 
-/// Returns the id of the volume whose content is in `data`.
+/// Reads the ID of the volume whose data directory is `data`.
 fn read_id(data: &Path) -> Option<String> {
     let id = std::fs::read_to_string(data.with_file_name(ID_FILE)).ok()?;
     Some(id.trim().to_owned()).filter(|id| id.len() == ID_LEN && data.is_dir())
@@ -26,7 +26,7 @@ fn read_id(data: &Path) -> Option<String> {
 fn write_id(data: &Path) -> Result<String> {
     let (path, mut id) = (data.with_file_name(ID_FILE), random_id()?);
     id.truncate(ID_LEN);
-    // An incomplete file has the wrong length, and is written again.
+    // A partial write fails the length check and is redone later.
     let mut file = std::fs::File::create(&path).map_err(io("create", &path))?;
     file.write_all(id.as_bytes()).and_then(|()| file.sync_all()).map_err(io("write", &path))?;
     data.ancestors().skip(1).take(2).try_for_each(local::sync_dir)?;
@@ -34,35 +34,32 @@ fn write_id(data: &Path) -> Result<String> {
 }
 
 impl Volumes {
-    /// Returns the id of a volume, or `None` if it has none or its directory is missing.
+    /// Returns a volume's ID, or `None` if it has none or its directory is missing.
     pub async fn id(&self, name: &str) -> Option<String> {
         let data = self.known(name).filter(is_bound).map(|_| self.path(name))?;
-        blocking("reading a volume's id", move || Ok(read_id(&data))).await.ok()?
+        blocking("reading a volume ID", move || Ok(read_id(&data))).await.ok()?
     }
 
-    /// Gives a volume an id, unless it has one or its data does not depend on this node.
+    /// Assigns an ID to a node-bound volume that does not have one yet.
     ///
     /// # Errors
     ///
-    /// Fails if the id cannot be written to the disk.
+    /// Fails if the ID or the volume record cannot be written.
     pub async fn ensure_id(&self, name: &str) -> Result<()> {
         let _alone = self.inner.locks.acquire(name).await;
         let Some(record) = self.known(name).filter(is_bound) else { return Ok(()) };
         if record.owner.is_some() || record.released.is_some() {
-            // A service mounts a container's anonymous volume by its name, so it belongs in the inventory.
+            // A service now mounts this anonymous volume by name, so it must appear in the inventory.
             let record = VolumeRecord { owner: None, released: None, ..record };
             self.inner.context.records.put(Table::Volumes, name, &record).await?;
             self.know(record);
         }
         let data = self.path(name);
-        blocking("writing a volume's id", move || {
-            read_id(&data).map_or_else(|| write_id(&data), Ok).map(drop)
-        })
-        .await
+        blocking("writing a volume ID", move || read_id(&data).map_or_else(|| write_id(&data), Ok).map(drop))
+            .await
     }
 
-    /// Returns what this node has under each name. Volumes with a random name, and those whose directory is missing,
-    /// are left out.
+    /// Returns the state of this node's named volumes, omitting those whose directory is missing.
     pub async fn inventory(&self) -> Inventory {
         let is_named = |record: &&VolumeRecord| record.owner.is_none() && record.released.is_none();
         let named: Vec<(String, bool)> = {

@@ -1,16 +1,16 @@
-//! The driver `local`: folders of this node, `<data>/volumes/<name>/_data`.
+//! The `local` driver, which stores data in `<data>/volumes/<name>/_data`.
 //!
-//! With the options `type`, `device` and `o`, another file system is mounted on the folder while containers
-//! use it. With `size`, the folder has a quota.
+//! The `type`, `device` and `o` options mount another file system on that directory while it is in use. The
+//! `size` option sets a quota.
 //!
-//! After an engine has died, the next start resolves what it left:
+//! Crash recovery on startup:
 //!
-//! | folder | record | conclusion |
+//! | Directory | Record | Action |
 //! |---|---|---|
-//! | in `leaving` | yes | its removal was never acknowledged: the volume is restored |
-//! | in `leaving` | none | the removal is finished |
-//! | empty | none | it was being created: removed |
-//! | with content | none | a volume: somebody copied it there, or the records were lost |
+//! | in `leaving` | yes | Restore the volume, since the removal was never acknowledged |
+//! | in `leaving` | no | Finish the removal |
+//! | empty | no | Delete it, since creation was interrupted |
+//! | not empty | no | Adopt it, since it was copied there or the records were lost |
 
 use super::driver::{DiscoveredVolume, Options, VolumeDriver};
 use crate::context::Context;
@@ -24,15 +24,16 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Name of the file which marks that a volume is being filled.
+/// Marker file that exists while a volume is being populated.
 const FILLING_MARKER: &str = "filling";
 
-const SIZE_DESCRIPTION: &str = "the size of a volume";
+const SIZE_DESCRIPTION: &str = "the volume size";
 
-/// The driver for folders of this node.
+/// The built-in `local` volume driver.
 pub(super) struct Local {
     context: Arc<Context>,
-    /// Volumes with options, each with a user. One is mounted for the first user, and unmounted after the last.
+    /// `(volume, user)` pairs for volumes with mount options. A volume is mounted for its first user and
+    /// unmounted after its last.
     mounted: Mutex<BTreeSet<(String, String)>>,
 }
 
@@ -45,7 +46,7 @@ impl Local {
         self.context.config.data_dir.join("volumes").join(name)
     }
 
-    /// The path of a volume's folder during its removal.
+    /// Returns the path that a volume's directory is moved to during removal.
     fn leaving(&self, name: &str) -> PathBuf {
         self.context.config.data_dir.join("leaving").join(name)
     }
@@ -58,7 +59,7 @@ impl VolumeDriver for Local {
         }
         if let Some(key) = options.keys().find(|key| !matches!(key.as_str(), "type" | "o" | "device")) {
             return Err(parameter(format!(
-                "invalid option: \"{key}\"; the local driver knows type, o, device and size"
+                "invalid option: \"{key}\"; the local driver supports type, o, device and size"
             )));
         }
         if !options.is_empty() && !options.contains_key("device") {
@@ -69,7 +70,7 @@ impl VolumeDriver for Local {
 
     fn create(&self, name: &str, options: &Options) -> Result<()> {
         let path = self.path(name);
-        std::fs::create_dir_all(&path).map_err(io("create volume folder", &path))?;
+        std::fs::create_dir_all(&path).map_err(io("create volume directory", &path))?;
         limit(&path, options)
     }
 
@@ -102,21 +103,21 @@ impl VolumeDriver for Local {
     }
 
     fn set_aside(&self, name: &str) -> Result<()> {
-        // The content of a file system that is mounted there must not be deleted with the volume.
+        // Unmount first so that the mounted file system's data is not deleted with the volume.
         let path = self.path(name);
         unmount(&path).map_err(io("unmount volume", &path))?;
         let (dir, leaving) = (self.dir(name), self.leaving(name));
         self.context.discard(&leaving)?;
         match std::fs::rename(&dir, &leaving) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(io("move out of the way", &dir)(error)),
+            Err(error) => Err(io("rename", &dir)(error)),
             Ok(()) => dir.parent().map_or(Ok(()), sync_dir),
         }
     }
 
     fn put_back(&self, name: &str) -> Result<()> {
         let (dir, leaving) = (self.dir(name), self.leaving(name));
-        std::fs::rename(&leaving, &dir).map_err(io("move back", &leaving))
+        std::fs::rename(&leaving, &dir).map_err(io("restore", &leaving))
     }
 
     fn discard(&self, name: &str) -> Result<()> {
@@ -125,7 +126,8 @@ impl VolumeDriver for Local {
 
     fn filling_mark(&self, name: &str, options: &Options) -> Option<PathBuf> {
         let option = |key: &str| options.get(key).map(String::as_str).unwrap_or_default();
-        // A tmpfs is empty again before the container starts, and a read-only file system cannot be filled.
+        // A tmpfs would be empty again when the container starts, and a read-only file system cannot be
+        // populated.
         let is_filled = option("type") != "tmpfs" && option("o").split(',').all(|word| word != "ro");
         is_filled.then(|| self.dir(name).join(FILLING_MARKER))
     }
@@ -140,14 +142,15 @@ impl VolumeDriver for Local {
                 tracing::error!(
                     volume = name,
                     error,
-                    "a volume stays in the folder of those that are removed"
+                    "failed to restore volume after an interrupted removal; its data remains in the \
+                     `leaving` directory"
                 );
             }
         }
         let mut found = Vec::new();
         for name in names(&data.join("volumes"))? {
             let dir = self.dir(&name);
-            // A folder that was copied from elsewhere may contain other things.
+            // A volumes directory copied from elsewhere may contain unrelated entries.
             if is_known(&name) || check_volume_name(&name).is_err() || is_removed_empty(&dir) {
                 continue;
             }
@@ -161,37 +164,37 @@ impl VolumeDriver for Local {
     }
 }
 
-/// Whether a volume with these options is only a folder of the engine.
+/// Returns whether the options describe a plain directory rather than a mount.
 pub(super) fn is_dir(options: &Options) -> bool {
     options.keys().all(|key| key == "size")
 }
 
-/// Gives an empty directory the quota that the options ask for, if any.
+/// Applies the `size` option, if any, as a quota on an empty directory.
 pub(super) fn limit(dir: &Path, options: &Options) -> Result<()> {
     size(options)?.map_or(Ok(()), |bytes| crate::quota::limit(SIZE_DESCRIPTION, dir, &[], bytes))
 }
 
-/// The quota that the options ask for.
+/// Parses the `size` option into bytes.
 fn size(options: &Options) -> Result<Option<u64>> {
     let Some(text) = options.get("size") else { return Ok(None) };
     match gantry_model::size::parse(text) {
-        _ if !is_dir(options) => {
-            Err(parameter("the volume option size can't stand beside others; a tmpfs takes o=size=SIZE"))
-        }
-        Ok(0) => Err(parameter(format!("set {SIZE_DESCRIPTION}: it must be more than zero"))),
-        other => other.map(Some).map_err(|error| invalid(format!("set {SIZE_DESCRIPTION}"), error)),
+        _ if !is_dir(options) => Err(parameter(
+            "the volume option size cannot be combined with other options; for a tmpfs, use o=size=SIZE",
+        )),
+        Ok(0) => Err(parameter(format!("cannot set {SIZE_DESCRIPTION}: it must be greater than zero"))),
+        other => other.map(Some).map_err(|error| invalid(format!("cannot set {SIZE_DESCRIPTION}"), error)),
     }
 }
 
-/// Removes a volume's folder if it is empty. If a process was killed while it created or removed a volume,
-/// the inner folder may be missing.
+/// Removes an empty volume directory and returns whether it did. `_data` may be missing after an interrupted
+/// create or remove.
 fn is_removed_empty(dir: &Path) -> bool {
     let bare = names(dir).is_ok_and(|names| names.iter().all(|name| name == "_data"));
     let _gone = bare && std::fs::remove_dir(dir.join("_data")).is_ok();
     bare && std::fs::remove_dir(dir).is_ok()
 }
 
-/// Writes a folder's entries to disk, so that a rename in it is not undone by a power failure.
+/// Syncs a directory so that renames in it survive a power failure.
 pub(super) fn sync_dir(dir: &Path) -> Result<()> {
     std::fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(io("sync", dir))
 }
@@ -228,8 +231,8 @@ fn mount_options(options: &Options, path: &Path) -> Result<()> {
     })
 }
 
-/// Replaces the host name in `addr=HOST` of a network file system with its address. The kernel does not
-/// resolve names, and mount(8) is not used.
+/// Resolves the hostname in a network file system's `addr=HOST` option. The kernel does not resolve names,
+/// and mount(8) is not used.
 fn with_address(kind: &str, option: &str) -> Result<String> {
     use std::net::{IpAddr, ToSocketAddrs};
     let network = matches!(kind, "nfs" | "nfs4" | "cifs" | "smb3");
@@ -247,8 +250,8 @@ fn with_address(kind: &str, option: &str) -> Result<String> {
     }
 }
 
-/// Binds a folder of the host as a volume. mount(2) ignores flags in a bind mount, so they are set before the
-/// mount is attached.
+/// Bind-mounts a host directory as a volume. mount(2) ignores flags for bind mounts, so they are set before
+/// the mount is attached.
 fn bind_device(device: &Path, path: &Path, flags: u64) -> Result<()> {
     use gantry_linux::mount::{Attributes, Depth, DetachedMount, MountError, attr};
     let failed = |error: MountError| {
@@ -256,8 +259,8 @@ fn bind_device(device: &Path, path: &Path, flags: u64) -> Result<()> {
         io("mount volume on", path)(std::io::Error::other(whole))
     };
     let tree = DetachedMount::bind(device, Depth::Recursive).map_err(failed)?;
-    // The flags MS_RDONLY, MS_NOSUID, MS_NODEV and MS_NOEXEC have the same numbers in mount_setattr(2). Those
-    // for access times have not.
+    // MS_RDONLY, MS_NOSUID, MS_NODEV and MS_NOEXEC have the same values in mount_setattr(2). The atime flags
+    // do not.
     let set = flags & (attr::RDONLY | attr::NOSUID | attr::NODEV | attr::NOEXEC);
     tree.set(Depth::Recursive, Attributes { set, ..Attributes::default() }).map_err(failed)?;
     let place = std::fs::File::open(path).map_err(io("open", path))?;

@@ -1,13 +1,13 @@
-//! A node's side of moving a volume to another node. The cluster decides when each step is taken. All can be repeated.
+//! Node-side steps for moving a volume between nodes. The cluster drives the steps, and all are idempotent.
 //!
 //! ```text
-//! source   volumes/NAME/fenced      while it exists, nothing can mount the volume
-//! target   staging/NAME/            while it exists, nothing can create or mount a volume of this name
-//!                       _data, id   as in a volume
-//!                       manifest    written last: the copy is complete, verified and on disk, and never changes again
+//! source   volumes/NAME/fenced      blocks new mounts of the volume
+//! target   staging/NAME/            blocks creating or mounting a volume with this name
+//!                       _data, id   same layout as a volume
+//!                       manifest    written last: the copy is complete, verified, durable and immutable
 //! ```
 //!
-//! These are files, so they hold from the moment that a new engine opens, before it has heard from the cluster.
+//! This state is on disk, so a restarted engine enforces it before reconnecting to the cluster.
 
 use super::identity::{ID_FILE, is_bound};
 use super::transfer::{self, Mirror, Pass, TransferError, TransferProgress};
@@ -34,7 +34,7 @@ const MANIFEST_DRAFT: &str = "manifest.new";
 const DATA_DIR: &str = "_data";
 const PARKED_DIR: &str = "parked";
 
-/// What moves with a volume besides its files.
+/// Volume metadata transferred along with the files.
 #[derive(Debug, Serialize, Deserialize)]
 struct Manifest {
     labels: BTreeMap<String, String>,
@@ -43,7 +43,7 @@ struct Manifest {
     anonymous: bool,
 }
 
-/// A volume that is ready to be sent once.
+/// A volume opened for one transfer pass.
 #[derive(Debug)]
 pub struct Export {
     root: Root,
@@ -52,13 +52,14 @@ pub struct Export {
 }
 
 impl Export {
-    /// Sends one pass to a [`Staging`] on another node. Blocks.
+    /// Sends one pass to a [`Staging`] on another node. Blocking.
     ///
     /// # Errors
     ///
-    /// Fails if the stream breaks or a file cannot be read, and in the final pass if a file changes.
+    /// Fails if the connection is lost, a file cannot be read, or a file changes during the final pass.
     pub fn send(&self, stream: impl Read + Write) -> std::result::Result<(), TransferError> {
-        // After a power failure, a file may have new data and an old ctime. With the boot id, the header changes then.
+        // After a power failure, a file may have new data but an old ctime. Including the boot ID forces a
+        // full comparison.
         let boot_id = std::fs::read_to_string(BOOT_ID_PATH).map_err(io("read", Path::new(BOOT_ID_PATH)))?;
         let header = serde_json::to_vec(&(&self.manifest, boot_id))
             .expect("a manifest has only maps with string keys");
@@ -66,16 +67,17 @@ impl Export {
     }
 }
 
-/// The copy of a volume that is moving to this node. It is not a volume yet.
+/// An incoming copy of a volume that has not been published yet.
 pub struct Staging {
     /// `None` once the copy is complete.
     open: Option<OpenStaging>,
 }
 
 struct OpenStaging {
-    /// Not a path, because the directory may be discarded during a pass, and another move may get its name.
+    /// Held open rather than by path, because the directory may be discarded during a pass and its name
+    /// reused.
     dir: Root,
-    /// syncfs(2) reports the errors that have occurred since this was opened.
+    /// Opened early because syncfs(2) only reports errors that occurred after the open.
     sync: File,
     mirror: Mirror,
     /// Whether an earlier pass has stored the manifest. A volume's labels and options never change.
@@ -83,16 +85,18 @@ struct OpenStaging {
 }
 
 impl Staging {
-    /// Whether a final pass has succeeded, perhaps under an earlier engine.
+    /// Returns whether a final pass has succeeded, possibly before an engine restart.
     pub fn is_complete(&self) -> bool {
         self.open.is_none()
     }
 
-    /// Receives one pass from an [`Export`], and waits until the disk has it. Does nothing to a complete copy. Blocks.
+    /// Receives one pass from an [`Export`] and syncs it to disk. Does nothing if the copy is complete.
+    /// Blocking.
     ///
     /// # Errors
     ///
-    /// Only after [`TransferError::Stream`] may another pass follow.
+    /// Fails on connection, protocol, disk or verification errors. Only [`TransferError::Stream`] can be
+    /// retried with another pass.
     pub fn receive(
         &mut self,
         stream: impl Read + Write,
@@ -115,9 +119,9 @@ impl Staging {
     }
 }
 
-/// Stores what the source says about a volume, and sets the quota while the copy is still empty.
+/// Validates and stores the source's manifest, and sets the quota while the copy is still empty.
 fn accept_manifest(dir: &Root, header: &[u8]) -> std::result::Result<(), TransferError> {
-    // Other options would mount a device or a directory of this node.
+    // Reject options that would mount a device or directory of this node.
     let manifest = serde_json::from_slice::<(Manifest, String)>(header).ok().map(|(manifest, _)| manifest);
     let manifest = manifest.filter(|manifest| is_node_bound(LOCAL, &manifest.options, &manifest.labels));
     let manifest = manifest.ok_or(TransferError::Protocol("invalid labels or options"))?;
@@ -130,7 +134,7 @@ fn accept_manifest(dir: &Root, header: &[u8]) -> std::result::Result<(), Transfe
 fn create_staging(path: &Path, id: &str) -> Result<Staging> {
     make_private(path)?;
     let (dir, sync) = (Root::open(path)?, File::open(path).map_err(io("open", path))?);
-    dir.create_new(ID_FILE, 0o644)?.write_all(id.as_bytes()).map_err(io("write the id in", path))?;
+    dir.create_new(ID_FILE, 0o644)?.write_all(id.as_bytes()).map_err(io("write the volume ID in", path))?;
     dir.mkdir(DATA_DIR, 0o700)?;
     dir.mkdir(PARKED_DIR, 0o700)?;
     let mut key = [0; 16];
@@ -139,7 +143,7 @@ fn create_staging(path: &Path, id: &str) -> Result<Staging> {
     Ok(Staging { open: Some(OpenStaging { dir, sync, mirror, has_manifest: false }) })
 }
 
-/// Returns the manifest in a staging directory, if that has a complete copy with this id.
+/// Returns the manifest if the staging directory holds a complete copy with this ID.
 fn complete_manifest(dir: &Path, id: &str) -> Option<Manifest> {
     std::fs::read_to_string(dir.join(ID_FILE)).ok().filter(|own| own == id)?;
     serde_json::from_slice(&std::fs::read(dir.join(MANIFEST_FILE)).ok()?).ok()
@@ -154,20 +158,20 @@ impl Volumes {
         self.driver(LOCAL).path(name).with_file_name(FENCE_FILE)
     }
 
-    /// Refuses a volume that is fenced, and a name that is reserved for a move to this node.
+    /// Fails if the volume is fenced or its name is reserved for an incoming move.
     pub(super) fn check_not_moving(&self, name: &str) -> Result<()> {
-        // The names of a plugin's volumes may be any paths.
+        // Plugin volume names can be arbitrary paths, so validate the name before joining it.
         let is_moving = check_volume_name(name).is_ok()
             && (self.fence_path(name).exists() || self.staging_root().join(name).exists());
         if is_moving { Err(Conflict::VolumeMoving(name.to_owned()).into()) } else { Ok(()) }
     }
 
-    /// Whether a running container, a backup or a copy of files has the volume mounted.
+    /// Returns whether the volume is mounted for a running container, a backup or `cp`.
     pub fn is_mounted(&self, name: &str) -> bool {
         self.inner.mounted.lock().iter().any(|(volume, _)| volume == name)
     }
 
-    /// Returns the record of the volume that a move takes from this node, unless that is gone or was replaced.
+    /// Returns the record of a move's source volume, unless it has been removed or replaced.
     async fn original(&self, volume: &MovedVolume) -> Option<VolumeRecord> {
         let id = self.id(&volume.name).await.unwrap_or_default();
         self.known(&volume.name).filter(|record| is_bound(record) && id == volume.source_id)
@@ -181,11 +185,13 @@ impl Volumes {
     ///
     /// # Errors
     ///
-    /// Fails if this node does not have that very volume, and for the final pass unless it is fenced and not mounted.
+    /// Fails if this node has no volume with the expected name and ID. For the final pass, also fails if the
+    /// volume is mounted or not fenced.
     pub async fn export(&self, volume: &MovedVolume, is_final: bool) -> Result<Export> {
         let name = &volume.name;
         let record = self.original(volume).await.ok_or_else(|| Error::NoSuchVolume(name.clone()))?;
-        // A mount is registered before it checks the fence. With the opposite order here, one of the two fails.
+        // Mounts register before checking the fence. Checking in the opposite order ensures that one side of
+        // a race fails.
         if is_final && (!self.fence_path(name).exists() || self.is_mounted(name)) {
             return Err(Conflict::MoveInUse(name.clone()).into());
         }
@@ -194,11 +200,12 @@ impl Volumes {
         Ok(Export { root: Root::open(self.path(name))?, manifest, is_final })
     }
 
-    /// Keeps everything from mounting a volume, until [`Self::retain_moves`] lifts the fence. Existing mounts stay.
+    /// Blocks new mounts of a volume until [`Self::retain_moves`] lifts the fence. Existing mounts are
+    /// unaffected.
     ///
     /// # Errors
     ///
-    /// Fails if the fence cannot be written to the disk.
+    /// Fails if the fence cannot be written to disk.
     pub async fn fence(&self, volume: &MovedVolume) -> Result<()> {
         // A restore checks the fence under this lock.
         let _alone = self.inner.locks.acquire(&volume.name).await;
@@ -207,7 +214,7 @@ impl Volumes {
             return Ok(());
         }
         blocking("fencing a volume", move || {
-            // An empty file needs no block, and a full disk is a common reason for a move.
+            // Use an empty file, which needs no data block, since a full disk is a common reason for a move.
             File::create(&path).map_err(io("create", &path))?;
             let synced = path.parent().map_or(Ok(()), local::sync_dir);
             synced.inspect_err(|_| drop(std::fs::remove_file(&path)))
@@ -215,12 +222,12 @@ impl Volumes {
         .await
     }
 
-    /// Removes the original of a volume that has moved, if it is still fenced. The containers of ended tasks may refer
-    /// to it. They stay for their logs.
+    /// Removes the source volume after a move, if it is still fenced. Ignores references from the containers
+    /// of finished tasks, which are only kept for their logs.
     ///
     /// # Errors
     ///
-    /// Fails if its directory or its record cannot be removed.
+    /// Fails if the volume's directory or record cannot be removed.
     pub async fn remove_original(&self, volume: &MovedVolume) -> Result<()> {
         let _alone = self.inner.locks.acquire(&volume.name).await;
         match self.original(volume).await {
@@ -229,12 +236,12 @@ impl Volumes {
         }
     }
 
-    /// Reserves a volume's name, and returns an empty copy, or the complete one of the same move. An empty volume that no
-    /// task has used makes way.
+    /// Reserves a volume's name and returns a staging copy, which is empty unless this move already completed
+    /// it. Replaces an empty volume that no task has used.
     ///
     /// # Errors
     ///
-    /// Fails if this node has any other volume of that name.
+    /// Fails if any other volume with that name exists, or the staging directory cannot be created.
     pub async fn stage(&self, volume: &MovedVolume) -> Result<Staging> {
         let name = &volume.name;
         let _alone = self.inner.locks.acquire(name).await;
@@ -248,7 +255,7 @@ impl Volumes {
             create_staging(&dir, &id)
         })
         .await?;
-        // From here on, nothing new can mount it.
+        // The staging directory now blocks new mounts.
         if let Some(record) = self.known(name) {
             let is_empty = || match std::fs::read_dir(self.path(name)) {
                 Ok(mut entries) => entries.next().is_none(),
@@ -263,11 +270,12 @@ impl Volumes {
         Ok(staging)
     }
 
-    /// Turns a complete copy into the volume.
+    /// Publishes a complete staging copy as the volume.
     ///
     /// # Errors
     ///
-    /// Fails if there is neither such a copy nor that volume.
+    /// Fails if neither a complete copy nor the published volume exists, or if the change cannot be
+    /// persisted.
     pub async fn publish(&self, volume: &MovedVolume) -> Result<()> {
         let name = &volume.name;
         let _alone = self.inner.locks.acquire(name).await;
@@ -287,11 +295,11 @@ impl Volumes {
             anonymous,
             ..VolumeRecord::bare(name.clone(), LOCAL.to_owned(), created)
         };
-        // The record comes first. Without it, the next engine would take the directory for a volume without labels.
+        // Write the record first. Otherwise crash recovery would adopt the directory without its labels.
         self.inner.context.records.put(Table::Volumes, name, &record).await?;
         blocking("publishing a volume", move || {
             std::fs::rename(&from, &to).map_err(io("move the copy to", &to))?;
-            // It does no harm if it stays.
+            // A leftover manifest is harmless.
             drop(std::fs::remove_file(to.join(MANIFEST_FILE)));
             to.parent().map_or(Ok(()), local::sync_dir)
         })
@@ -301,14 +309,15 @@ impl Volumes {
         Ok(())
     }
 
-    /// Lifts the fences of all volumes except `fenced`, and deletes all staging directories except `staged`.
+    /// Lifts all fences except those in `fenced`, and deletes all staging directories except those in
+    /// `staged`.
     ///
     /// # Errors
     ///
-    /// Returns the first failure, after it has tried all.
+    /// Attempts every deletion and returns the first I/O error.
     pub async fn retain_moves(&self, fenced: BTreeSet<String>, staged: BTreeSet<String>) -> Result<()> {
         let this = self.clone();
-        blocking("ending moves of volumes", move || {
+        blocking("cleaning up volume moves", move || {
             let mut outcome = Ok(());
             let known: Vec<String> = this
                 .inner
@@ -334,7 +343,7 @@ impl Volumes {
     }
 
     fn discard_staging(&self, dir: &Path) -> Result<()> {
-        // A full file system may have no room for the name in the trash.
+        // Renaming into the trash can fail on a full file system.
         self.inner.context.discard(dir).or_else(|_| remove_small(dir))
     }
 }

@@ -1,5 +1,5 @@
-//! The driver for volume plug-ins, and what their volumes need beyond the others: a plug-in may have volumes that were
-//! made elsewhere, and may lose some.
+//! Volume plugin support. Unlike built-in drivers, a plugin can gain or lose volumes without the engine's
+//! knowledge.
 
 use super::Volumes;
 use super::driver::{Options, VolumeDriver};
@@ -20,13 +20,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How the holders of mounts begin among the debts. The container's id follows.
+/// Prefix of the pending-cleanup keys for volume mounts, followed by the container ID.
 pub(super) const HOLDER_PREFIX: &str = "volume ";
 
-/// How long a question waits whose answer is not needed.
+/// Timeout for optional plugin queries.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A volume as its plug-in describes it.
+/// A volume as reported by its plugin.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct PluginVolume {
@@ -51,7 +51,7 @@ struct Capabilities {
     scope: String,
 }
 
-/// The plug-in of this name. It is looked up for each call, because it may have been started again.
+/// A driver backed by a plugin. The plugin is looked up on every call because it may have restarted.
 pub(super) struct PluginDriver {
     context: Arc<Context>,
     name: String,
@@ -67,7 +67,8 @@ impl PluginDriver {
         Ok(())
     }
 
-    /// Describes a volume; `None` if the plug-in does not have it. The protocol has no other word for that than a refusal.
+    /// Queries a volume. Returns `None` on any error response, since the protocol has no distinct "not
+    /// found".
     pub async fn get(&self, name: &str) -> Result<Option<PluginVolume>> {
         match self.plugin().await?.call::<VolumeResponse>("VolumeDriver.Get", &json!({ "Name": name })).await
         {
@@ -76,14 +77,14 @@ impl PluginDriver {
         }
     }
 
-    /// Whether the plug-in certainly does not have a volume.
+    /// Returns whether a successful listing confirms that the volume does not exist.
     pub async fn lacks(&self, name: &str) -> bool {
         let answer =
             async { self.plugin().await?.call::<VolumeResponse>("VolumeDriver.List", &json!({})).await };
         answer.await.is_ok_and(|answer| answer.volumes.iter().all(|volume| volume.name != name))
     }
 
-    /// Whether its volumes are the same on all nodes. A plug-in need not say so.
+    /// Returns whether the plugin reports global scope. Reporting a scope is optional.
     pub async fn is_global(&self) -> bool {
         let answer = async {
             self.plugin()
@@ -96,14 +97,14 @@ impl PluginDriver {
     }
 }
 
-/// Why the mount point that a plugin returned can't be used.
+/// The reason that a plugin's mount point is unusable.
 #[derive(Debug, thiserror::Error)]
 enum MountPointError {
     #[error("it is relative")]
     Relative,
     #[error("it is the host's root")]
     HostRoot,
-    #[error("its file system does not answer")]
+    #[error("its file system is not responding")]
     Timeout,
     #[error(transparent)]
     Open(RootError),
@@ -111,7 +112,7 @@ enum MountPointError {
     Thread(std::io::Error),
 }
 
-/// Looks at a mount point on a thread of its own, because the server of its file system may never answer.
+/// Validates a mount point on a separate thread, because a network file system may hang indefinitely.
 fn probe(place: &HostPath, timeout: Duration) -> std::result::Result<(), MountPointError> {
     let identity = |root: &Root| root.stat("", Links::Follow).ok().map(|stat| (stat.st_dev, stat.st_ino));
     let (place, (tell, told)) = (place.clone(), std::sync::mpsc::channel());
@@ -148,7 +149,7 @@ impl VolumeDriver for PluginDriver {
         if let Some(place) = cleanups.recall(&holder) {
             return Ok(place);
         }
-        // Each mount has an id of its own, so a late Unmount cannot undo the next one.
+        // Use a unique ID per mount so that a delayed Unmount cannot undo a later Mount.
         let request = json!({ "Name": name, "ID": random_id()? });
         let place = wait(async {
             let plugin = self.plugin().await?;
@@ -163,7 +164,7 @@ impl VolumeDriver for PluginDriver {
             };
             checked.map_err(|error| {
                 let reason = chain(&error);
-                plugin.invalid(MOUNT, format!("{:?} is no mount point: {reason}", answer.mountpoint))
+                plugin.invalid(MOUNT, format!("{:?} is not a valid mount point: {reason}", answer.mountpoint))
             })?;
             cleanups.remember(&holder, &place).map(|()| place)
         })?;
@@ -198,7 +199,7 @@ impl VolumeDriver for PluginDriver {
 }
 
 impl Volumes {
-    /// The plug-in behind the name of a driver, unless the engine has such a driver itself.
+    /// Returns the plugin driver for a name, or `None` if the driver is built in.
     pub(super) fn external(&self, driver: &str) -> Option<PluginDriver> {
         self.built_in(driver).is_none().then(|| self.plugin(driver))
     }
@@ -207,8 +208,8 @@ impl Volumes {
         PluginDriver { context: Arc::clone(&self.inner.context), name: name.to_owned() }
     }
 
-    /// Asks all plug-ins for a volume that the engine does not know. One that fails counts only if it has listed the name: its
-    /// volume must not be hidden by a new one.
+    /// Searches all plugins for a volume that has no record. Plugin errors are ignored unless that plugin has
+    /// listed the name, in which case a new volume must not shadow it.
     pub(super) async fn locate(&self, name: &str) -> Result<Option<VolumeRecord>> {
         let (plugins, request) = (&self.inner.context.config.plugins, json!({ "Name": name }));
         let listed_by =
@@ -220,7 +221,7 @@ impl Volumes {
                     plugins.broadcast::<VolumeResponse>(Kind::Volume, "VolumeDriver.Get", &request).await;
                 let mut found =
                     answers.into_iter().filter_map(|(driver, it)| Some((driver, it.ok()?.volume?)));
-                // Some plug-ins describe whatever they are asked for, as an empty volume.
+                // Some plugins return an empty volume object for any name.
                 found.find(|(_, described)| described.name == name)
             }
         };
@@ -229,7 +230,11 @@ impl Volumes {
         Ok(Some(VolumeRecord { name: name.to_owned(), ..described.record(driver, is_global) }))
     }
 
-    /// A volume by name. A plug-in is asked what it has to say about it.
+    /// Looks up a volume by name, including the current status from its plugin.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the volume does not exist or its plugin is unreachable.
     pub async fn inspect(&self, name: &str) -> Result<VolumeView> {
         let missing = || Error::NoSuchVolume(name.to_owned());
         let record = match self.known(name) {
@@ -241,7 +246,12 @@ impl Volumes {
         Ok(described.complete(self.view(record)))
     }
 
-    /// As [`Volumes::list`], with the volumes that plug-ins have now. Also returns a warning for each that has not answered.
+    /// Lists volumes like [`Volumes::list`], but also queries all plugins. Returns a warning for each plugin
+    /// that fails.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a filter is unknown or a name pattern is too large.
     pub async fn list_all(&self, filters: &Filters) -> Result<(Vec<VolumeView>, Vec<String>)> {
         let mut all: BTreeMap<String, VolumeView> =
             self.list(filters)?.into_iter().map(|view| (view.name.clone(), view)).collect();

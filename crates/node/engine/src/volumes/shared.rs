@@ -1,6 +1,6 @@
-//! Volumes whose content lies in another engine's folder. Their own folder has a link in its place.
+//! Shared volumes, whose data directory is a symlink into another engine's storage.
 //!
-//! Removing such a volume removes only the link.
+//! Removing a shared volume removes only the symlink.
 
 use super::{LOCAL, Volumes};
 use crate::error::{Conflict, Result, io, parameter};
@@ -9,19 +9,24 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 use std::path::{Path, PathBuf};
 
-/// Where the content of a shared volume is after [`Volumes::gather`].
+/// Location of a shared volume's data after [`Volumes::gather`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GatherOutcome {
-    /// In the engine's folder.
+    /// The data is in this engine's data directory.
     Here,
-    /// Where it was, because that is another file system.
+    /// The data was not moved because it is on a different file system.
     Elsewhere,
-    /// Where it was, because no volume uses it.
+    /// The data was not moved because no volume uses it.
     Unshared,
 }
 
 impl Volumes {
-    /// Creates a local volume whose content is an existing folder.
+    /// Creates a local volume backed by the existing directory `content`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name is missing, invalid or in use, the options are invalid, or the symlink or record
+    /// cannot be written.
     pub async fn share(&self, mut request: VolumeRequest, content: PathBuf) -> Result<VolumeView> {
         LOCAL.clone_into(&mut request.driver);
         self.check(&mut request)?;
@@ -30,11 +35,11 @@ impl Volumes {
         if self.known(&name).is_some() {
             return Err(Conflict::VolumeExists(name).into());
         }
-        // The link comes first, so there is never an empty volume of this name.
+        // Create the symlink first so that the volume never appears empty.
         let link = self.driver(LOCAL).path(&name);
         let dir = link.parent().unwrap_or(&link);
         let made = std::fs::create_dir(dir).and_then(|()| std::os::unix::fs::symlink(&content, &link));
-        made.and_then(|()| std::fs::File::open(dir)?.sync_all()).map_err(io("make the link", &link))?;
+        made.and_then(|()| std::fs::File::open(dir)?.sync_all()).map_err(io("create symlink", &link))?;
         let record = self.ensure(name, request, false, None).await;
         if record.is_err() {
             crate::dirs::remove_small(dir)?;
@@ -42,26 +47,30 @@ impl Volumes {
         Ok(self.view(record?))
     }
 
-    /// Moves the content of a shared volume into the engine's folder, in one step. Containers may be using it. A link is left in
-    /// its place. Can be repeated. Blocks.
+    /// Atomically moves a shared volume's data into the data directory, leaving a symlink behind. Idempotent
+    /// and safe while containers use the volume. Blocking.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be renamed or the symlink cannot be created.
     pub fn gather(&self, name: &str, content: &Path) -> Result<GatherOutcome> {
         let own = self.driver(LOCAL).path(name);
         let leads = |link: &Path, to: &Path| link.read_link().is_ok_and(|target| target == to);
         if leads(&own, content) {
             match renameat_with(CWD, content, CWD, &own, RenameFlags::EXCHANGE) {
                 Ok(()) => {}
-                // The content is a mount of its own, or its file system can't exchange names.
+                // The data is a separate mount, or its file system does not support RENAME_EXCHANGE.
                 Err(Errno::XDEV | Errno::BUSY | Errno::INVAL) => return Ok(GatherOutcome::Elsewhere),
                 Err(errno) => return Err(io("move", content)(errno.into())),
             }
         }
-        // After the exchange, the link leads to itself.
+        // After the exchange, the symlink points to itself.
         if leads(content, content) {
             let draft = content.with_extension("link");
             let _left = std::fs::remove_file(&draft);
             let replaced =
                 std::os::unix::fs::symlink(&own, &draft).and_then(|()| std::fs::rename(&draft, content));
-            replaced.map_err(io("make the link", content))?;
+            replaced.map_err(io("create symlink", content))?;
         }
         Ok(if leads(content, &own) { GatherOutcome::Here } else { GatherOutcome::Unshared })
     }

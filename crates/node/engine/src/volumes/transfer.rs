@@ -1,15 +1,16 @@
-//! Copies a directory tree over a stream, in passes. Each pass sends only what differs from the last.
+//! Incrementally copies a directory tree over a stream. Each pass sends only the changes since the previous
+//! one.
 //!
 //! ```text
 //! sender    ENTRY header, then ENTRY path inode for each name, then END
-//! receiver  the key of the checksums, then ENTRY path segments for each file that may have changed, then END
-//! sender    for each of those files SKIPPED, or SAME offset and DATA segment bytes in any mix and then END
+//! receiver  checksum key, then ENTRY path segments for each file that may have changed, then END
+//! sender    per requested file: SKIPPED, or any mix of SAME offset and DATA segment bytes, then END
 //! sender    END
 //! ```
 //!
-//! Only the receiver remembers anything between passes, so a pass can be repeated on a new stream after any
-//! interruption. Neither side trusts the other, and the sender does not trust its own tree, which a container may be
-//! changing. All functions block.
+//! Only the receiver keeps state between passes, so an interrupted pass can be retried on a new stream.
+//! Neither side trusts the other, and the sender does not trust its own tree, which a container may be
+//! modifying. All functions block.
 
 mod mirror;
 mod sender;
@@ -24,48 +25,50 @@ pub(super) use sender::{Pass, send};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Why a pass has failed.
+/// An error during a volume transfer pass.
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
-    /// The stream broke. Only after this error can the pass be repeated.
-    #[error("the connection to the other node broke")]
+    /// The connection failed. This is the only retryable error.
+    #[error("lost the connection to the other node")]
     Stream(#[source] io::Error),
-    /// The other side does not follow the protocol.
-    #[error("the other node has sent {0}")]
+    /// The peer violated the protocol.
+    #[error("the other node sent {0}")]
     Protocol(&'static str),
-    /// The sender has failed.
-    #[error("the source reports: {0}")]
+    /// The sender reported an error.
+    #[error("error on the source node: {0}")]
     Peer(String),
-    /// An operation on a file has failed.
-    #[error("{operation} {path:?} in the volume")]
+    /// A file operation failed.
+    #[error("failed to {operation} {path:?} in the volume")]
     File {
-        /// The operation.
+        /// The failed operation, such as `open`.
         operation: &'static str,
         /// The path within the volume.
         path: String,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// The receiver's file system has too little space.
+    /// The receiver does not have enough disk space.
     #[error(
-        "not enough space: {} MiB are needed, and {} MiB are free. Free some, or choose another node",
+        "not enough space: {} MiB required, {} MiB available; free up space or choose another node",
         .needed >> 20,
         .free >> 20
     )]
     Full {
-        /// In bytes.
+        /// Required space in bytes.
         needed: u64,
-        /// In bytes.
+        /// Available space in bytes.
         free: u64,
     },
-    /// The copy of this path is not what the sender has listed.
-    #[error("verify the copy: {0:?} differs from the original")]
+    /// The copy of this path does not match the sender's listing.
+    #[error("verification failed: {0:?} differs from the original")]
     Mismatch(String),
-    /// This path has changed during the final pass.
-    #[error("{0:?} has changed although the services are stopped. Stop whatever else writes to the volume")]
+    /// This path changed during the final pass.
+    #[error(
+        "{0:?} changed after the services were stopped; stop any other process that writes to the volume"
+    )]
     Changed(String),
-    /// The engine has refused the volume.
+    /// An engine operation on the volume failed.
     #[error(transparent)]
     Engine(#[from] crate::error::Error),
 }
@@ -89,7 +92,7 @@ pub struct TransferProgress {
 }
 
 impl TransferProgress {
-    /// Returns the bytes that are done, and those of all files that the pass reads.
+    /// Returns the processed and total bytes of the current pass.
     pub fn get(&self) -> (u64, u64) {
         (self.copied.load(Ordering::Relaxed), self.total.load(Ordering::Relaxed))
     }

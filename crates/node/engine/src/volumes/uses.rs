@@ -1,5 +1,5 @@
-//! The use of volumes by containers. A container refers to its volumes from its creation to its removal, and has them mounted
-//! while it runs.
+//! Tracks volume references and mounts. A container references its volumes from creation to removal and
+//! mounts them while it runs.
 
 use super::{Users, Volumes, check_agrees, fill, named};
 use crate::context::random_id;
@@ -19,7 +19,7 @@ impl Volumes {
         self.inner.users.lock().clone()
     }
 
-    /// Registers a container as a user of the volumes among its mounts.
+    /// Adds a container's references to the volumes in `mounts`.
     pub(crate) fn hold(&self, container: &ContainerId, mounts: &[ContainerMount]) {
         let mut users = self.inner.users.lock();
         for name in mounts.iter().filter_map(volume_of) {
@@ -27,7 +27,7 @@ impl Volumes {
         }
     }
 
-    /// Unregisters a container that was removed or never finished.
+    /// Drops the references of a container that was removed or failed to be created.
     pub(crate) fn release(&self, container: &ContainerId) {
         self.inner.mounted.lock().retain(|(_, user)| user != container.as_str());
         self.inner.users.lock().retain(|_, containers| {
@@ -36,7 +36,7 @@ impl Volumes {
         });
     }
 
-    /// Refuses the volumes among these mounts that could not be made or used.
+    /// Checks that the volumes in `mounts` could be created or reused.
     pub(crate) fn check_mounts(&self, mounts: &[ContainerMount]) -> Result<()> {
         for mount in mounts {
             let Source::Volume { name, driver, options, labels, .. } = &mount.source else { continue };
@@ -51,8 +51,8 @@ impl Volumes {
         Ok(())
     }
 
-    /// Creates the volumes that a new container names, and fills empty ones from its image. Writes the
-    /// volumes' names to the mounts. From here on, the container counts as a user.
+    /// Creates and references a new container's volumes, populating empty ones from the image. Writes
+    /// generated volume names back to `mounts`.
     pub(crate) async fn prepare(
         &self,
         container: &ContainerId,
@@ -71,7 +71,7 @@ impl Volumes {
                 options: options.clone(),
                 labels: labels.clone(),
             };
-            // After 404, clients would pull an image.
+            // Avoid a 404, which would make the client pull the image.
             self.check(&mut request).map_err(rejected)?;
             *name = named(&request)?;
             let _alone = self.inner.locks.acquire(name).await;
@@ -97,12 +97,17 @@ impl Volumes {
         for record in known.into_values().filter(|record| record.owner.as_ref() == Some(container)) {
             if let Err(error) = self.remove(&record.name, true).await {
                 let error = error.full_message();
-                tracing::warn!(volume = record.name, error, "remove a volume that nobody got");
+                tracing::warn!(
+                    volume = record.name,
+                    error,
+                    "failed to remove volume after container creation failed"
+                );
             }
         }
     }
 
-    /// Keeps an anonymous volume although its container is removed. This is written before any later record.
+    /// Clears an anonymous volume's owner so that it survives the container's removal. The write is ordered
+    /// before any later record change.
     pub(crate) fn disown(&self, name: &str, used: Timestamp) {
         let Some(record) = self.known(name).filter(|record| record.owner.is_some()) else { return };
         let record = VolumeRecord { owner: None, released: Some(used), ..record };
@@ -110,9 +115,10 @@ impl Volumes {
         self.know(record);
     }
 
-    /// Mounts a volume for a running container. Returns the path of its content, or of a part of it. The part
-    /// is resolved beneath the volume, because containers write the content. The path refers to a descriptor,
-    /// so a container that replaces the part by a link meanwhile has no effect (CVE-2021-30465). Blocks.
+    /// Mounts a volume for a container and returns the host path of the volume or subpath. Blocking.
+    ///
+    /// Volume contents are untrusted, so a subpath is resolved beneath the volume and pinned by a file
+    /// descriptor. This prevents symlink swap attacks (CVE-2021-30465).
     pub(crate) fn mount(
         &self,
         name: &str,
@@ -131,7 +137,8 @@ impl Volumes {
         Ok((named.into(), Some(fd)))
     }
 
-    /// Notes that a container which an earlier engine has started still uses a volume. A plug-in knows that.
+    /// Re-registers a running container's mount after an engine restart. Plugins track their mounts
+    /// themselves.
     pub(crate) fn mount_again(&self, name: &str, container: &ContainerId) -> Result<()> {
         match self.external(&self.record(name)?.driver) {
             Some(_) => Ok(()),
@@ -139,7 +146,7 @@ impl Volumes {
         }
     }
 
-    /// The content of a volume that no running container need have. It stays mounted until the second value is dropped. Blocks.
+    /// Mounts a volume for the engine's own use until the returned guard is dropped. Blocking.
     pub(crate) fn mount_temporarily(&self, name: &str) -> Result<(Root, MountGuard)> {
         let record = self.record(name)?;
         let visit = MountGuard { volumes: self.clone(), record: record.clone(), user: random_id()? };
@@ -148,7 +155,7 @@ impl Volumes {
         Ok((place.open()?, visit))
     }
 
-    /// Unregisters the run of a container. After the last one, a volume is unmounted. Blocks.
+    /// Releases a container's mounts, unmounting volumes that have no other users. Blocking.
     pub(crate) fn unmount(&self, mounts: &[ContainerMount], container: &ContainerId) {
         for name in mounts.iter().filter_map(volume_of) {
             self.unmount_one(name, container.as_str());
@@ -161,8 +168,8 @@ impl Volumes {
         }
     }
 
-    /// Registers a mount until [`Self::end_use`], also if it is refused. So a move either sees the mount, or the mount
-    /// sees its fence.
+    /// Registers a mount until [`Self::end_use`], even if it is then rejected. Registering first ensures that
+    /// either a move sees the mount or the mount sees the fence.
     fn begin_use(&self, name: &str, user: &str) -> Result<()> {
         self.inner.mounted.lock().insert((name.to_owned(), user.to_owned()));
         self.check_not_moving(name)
@@ -171,11 +178,11 @@ impl Volumes {
     fn end_use(&self, record: &VolumeRecord, user: &str) {
         self.inner.mounted.lock().remove(&(record.name.clone(), user.to_owned()));
         if let Err(error) = self.driver(&record.driver).unmount(&record.name, &record.options, user) {
-            tracing::warn!(volume = record.name, error = error.full_message(), "unmount volume");
+            tracing::warn!(volume = record.name, error = error.full_message(), "failed to unmount volume");
         }
     }
 
-    /// Publishes that a container that starts has mounted a volume.
+    /// Publishes a volume `mount` event.
     pub(crate) fn report_mount(&self, name: &str, container: &ContainerId, mount: &ContainerMount) {
         let event = self
             .use_of("mount", name, container)
@@ -185,7 +192,7 @@ impl Volumes {
         self.inner.context.publish(event);
     }
 
-    /// Publishes that a container that has ended uses its volumes no more.
+    /// Publishes an `unmount` event for each of a container's volumes.
     pub(crate) fn report_unmounts(&self, mounts: &[ContainerMount], container: &ContainerId) {
         for name in mounts.iter().filter_map(volume_of) {
             self.inner.context.publish(self.use_of("unmount", name, container));
@@ -198,11 +205,11 @@ impl Volumes {
     }
 }
 
-/// A use of a volume by the engine itself. Dropping it blocks.
+/// Keeps a volume mounted for the engine's own use. Dropping it blocks.
 #[derive(Debug)]
 pub(crate) struct MountGuard {
     volumes: Volumes,
-    /// The volume may be removed meanwhile.
+    /// A copy, since the volume may be removed while the guard exists.
     record: VolumeRecord,
     user: String,
 }
@@ -213,7 +220,7 @@ impl Drop for MountGuard {
     }
 }
 
-/// The volume of a mount, if it has one.
+/// Returns the volume name of a volume mount.
 fn volume_of(mount: &ContainerMount) -> Option<&str> {
     match &mount.source {
         Source::Volume { name, .. } => Some(name),

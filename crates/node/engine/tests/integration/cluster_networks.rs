@@ -1,5 +1,4 @@
-//! Networks that only the cluster knows: at every start, the engine requests an attachment from a source.
-//! Needs root.
+//! Tests for cluster networks, where the engine requests an attachment on every start. Requires root.
 
 use crate::harness::{self, command, on_node, refused, until};
 use gantry_api::config::{HostConfig, RestartPolicy};
@@ -11,7 +10,7 @@ use gantry_model::id::{ContainerId, NetworkId};
 use gantry_model::network::{Ipam, IpamConfig, NetworkSpec};
 use std::sync::{Arc, Mutex};
 
-/// Plays the cluster's agent for the network "far": makes it known to the node, and assigns an address.
+/// A fake cluster agent that registers the network "far" on the node and assigns an address.
 struct Cluster {
     networks: Arc<gantry_network::Networks>,
     log: Mutex<Vec<String>>,
@@ -79,7 +78,7 @@ fn a_place_in_a_network_of_the_cluster_is_asked_for_and_given_back() {
         let networks = node.engine.containers.get(&id).unwrap().network.networks;
         assert_eq!(networks.keys().collect::<Vec<_>>(), ["far"]);
         assert_eq!(networks["far"].endpoint.as_ref().unwrap().ips().next(), "10.99.0.77".parse().ok());
-        // The node forgets the network, as a real node does when it has no more containers in it.
+        // Drop the network, as a real node does when its last container leaves.
         node.engine
             .containers
             .stop(&id, None, Some(StopTimeout::After(std::time::Duration::ZERO)))
@@ -114,7 +113,7 @@ fn a_container_whose_network_comes_late_is_started_by_its_policy() {
         let node = node.reopen().await;
         until("failed attempts", || node.engine.containers.get(&id).unwrap().restart_count > 1).await;
         assert_eq!(node.engine.containers.get(&id).unwrap().state.status, ContainerStatus::Restarting);
-        // This request uses the network's id. The other source in this test knows only its name.
+        // The engine now requests the network by ID, but the fake agent only knows its name.
         let known = node.engine.containers.get(&id).unwrap().network.networks["far"].network_id.clone();
         assert!(!known.is_empty());
         node.engine.sandboxes.set_source(Arc::new(ById(cluster(&node))));
@@ -126,7 +125,7 @@ fn a_container_whose_network_comes_late_is_started_by_its_policy() {
     });
 }
 
-/// Treats any id as that of "far".
+/// Resolves every network ID to "far".
 struct ById(Arc<dyn NetworkSource>);
 
 impl NetworkSource for ById {

@@ -1,4 +1,4 @@
-//! Containers with real images, networks and monitors. All these tests need root.
+//! Container tests with real images, networks and monitors. Requires root.
 
 use crate::harness::{IMAGE, collect, command, no_network, on_node, refused, request, sh, until, within};
 use futures_util::StreamExt;
@@ -114,7 +114,7 @@ fn stop_asks_and_then_kills() {
             .unwrap();
         assert_eq!(node.engine.containers.get(&polite).unwrap().state.exit_code, 5);
         assert_eq!(refused(node.engine.containers.stop(&polite, None, None).await).0, ErrorKind::NotModified);
-        // The first process of a pid namespace ignores signals that it has no handler for.
+        // PID 1 ignores signals for which it has no handler.
         let deaf = node.run("deaf", command(&["sleep", "1000"]), no_network()).await;
         node.engine
             .containers

@@ -1,5 +1,4 @@
-//! A process that uses the engine is killed at random moments, and the next one must find a consistent node.
-//! Needs root.
+//! Kills the engine at arbitrary points and checks that it recovers to a consistent state. Requires root.
 
 use crate::harness;
 use crate::harness::{Node, in_namespaces, make_image, no_network, on_runtime, request, sh, within};
@@ -12,7 +11,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The variable with the node's folder, for the process that is killed.
+/// Environment variable that passes the node directory to the child process.
 const DIR: &str = "GTY_CRASH_DIR";
 const ROUNDS: u32 = 12;
 
@@ -34,7 +33,7 @@ fn whatever_kill_9_leaves_is_put_in_order() {
     });
 }
 
-/// Runs the other test of this file in its own process, and kills it after a time that grows with the rounds.
+/// Runs `busy_until_killed` in a child process and kills it after a delay that depends on `round`.
 fn kill_a_busy_process(dir: &Path, round: u32) {
     let mut process = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "crash::busy_until_killed", "--nocapture"])
@@ -43,7 +42,7 @@ fn kill_a_busy_process(dir: &Path, round: u32) {
         .stderr(Stdio::inherit())
         .spawn()
         .unwrap();
-    // After the test runner's own lines, the first line says that the node is open.
+    // Skip the test runner's output and wait until the node is open.
     let mut lines = std::io::BufRead::lines(std::io::BufReader::new(process.stdout.take().unwrap()));
     while !lines.next().unwrap().unwrap().contains("open") {}
     std::thread::sleep(Duration::from_millis(u64::from(20 + round * 37 % 300)));
@@ -51,7 +50,8 @@ fn kill_a_busy_process(dir: &Path, round: u32) {
     process.wait().unwrap();
 }
 
-/// Creates, starts, stops and removes containers until it is killed. Only the child process of the other test does so.
+/// Creates, starts, stops and removes containers until killed. Does nothing unless run by
+/// `kill_a_busy_process`.
 #[test]
 fn busy_until_killed() {
     let Some(dir) = std::env::var_os(DIR).map(PathBuf::from) else { return };
@@ -108,7 +108,7 @@ async fn check(node: &Node, round: u32) {
         .map(|c| c.id.to_string())
         .collect();
     let (node_cgroup, wanted) = (node.cgroup.clone(), running.clone());
-    // If a monitor lost its engine before the start order, it may still be undoing the creation.
+    // A monitor that never received the start command may still be cleaning up.
     harness::until("processes of running containers only", move || {
         cgroups_with_processes(&node_cgroup) == wanted
     })
@@ -141,7 +141,7 @@ async fn check(node: &Node, round: u32) {
     let _ = Arc::strong_count(&node.images);
 }
 
-/// Ids of the containers that have processes in their cgroup.
+/// Returns the IDs of the containers whose cgroups contain processes.
 fn cgroups_with_processes(parent: &str) -> BTreeSet<String> {
     let hierarchies = gantry_linux::cgroup::Hierarchies::detect().unwrap();
     let mut found = BTreeSet::new();

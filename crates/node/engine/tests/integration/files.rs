@@ -1,4 +1,4 @@
-//! Volumes, mounts, copies and rights of containers. All these tests need root.
+//! Tests for volumes, mounts, file copies and container privileges. Requires root.
 
 use crate::harness::{command, no_network, on_node, refused, request, sh, until};
 use gantry_api::config::HostConfig;
@@ -142,7 +142,7 @@ fn what_a_volume_shows_of_the_host_is_not_deleted_with_it() {
         let id = node.run("user", sh("while ! test -e /tmp/go; do sleep 0.02; done"), host).await;
         let pid = node.engine.containers.get(&id).unwrap().state.pid;
         let mountpoint = node.engine.volumes.get("kept").unwrap().mountpoint;
-        // The container ends while no engine runs. So the next engine does not know who mounted the volume.
+        // The container exits while the engine is down, so the restarted engine has no record of the mount.
         node.engine.close().await;
         std::fs::write(format!("/proc/{pid}/root/tmp/go"), "").unwrap();
         until("the container ends", || !std::path::Path::new(&format!("/proc/{pid}/root")).exists()).await;
@@ -208,7 +208,7 @@ fn a_user_of_the_host_reaches_nothing_of_containers_and_images() {
     on_node(|node| async move {
         let mut config = sh("id -u; ls /");
         config.user = "1000:1000".into();
-        // The modes of the host's folders do not matter inside.
+        // Host directory permissions must not affect the container.
         assert_eq!(node.output(config, no_network()).await.0, 0);
         for name in ["data", "images", "run/c", "run/x", "run/f"] {
             let mode = std::fs::metadata(node.path().join(name)).unwrap().mode();
@@ -356,7 +356,7 @@ fn a_copy_reaches_the_volume_although_the_container_ends_meanwhile() {
         tarball(&[("tmp/first", "1"), ("vol/last", "2")]).read_to_end(&mut archive).await.unwrap();
         let (mut sender, receiver) = tokio::io::duplex(archive.len());
         let feed = async {
-            // An entry has two blocks.
+            // Each tar entry takes two 512-byte blocks.
             let (first, rest) = archive.split_at(1024);
             sender.write_all(first).await.unwrap();
             node.ended(&id).await;
@@ -411,7 +411,7 @@ fn files_are_copied_in_and_out_running_and_stopped() {
             node.exec(&id, "cat /tmp/dir/file /vol/file; stat -c %u /tmp/dir/file /vol/file").await.1,
             "runningrunning1000\n1000\n"
         );
-        // A link out of the container does not reach the host's file.
+        // A symlink in the container must not resolve to a host file.
         std::fs::write(node.path().join("secret"), "outside").unwrap();
         let secret = node.path().join("secret");
         node.exec(

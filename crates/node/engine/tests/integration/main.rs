@@ -1,4 +1,4 @@
-//! Integration tests of the engine, with real containers. They need root.
+//! Engine integration tests with real containers. Requires root.
 
 mod cluster_networks;
 mod containers;

@@ -1,5 +1,4 @@
-//! Features of the engine besides containers: standalone sandboxes (pods), processes without a container
-//! (builds) and volume drivers (plug-ins). All these tests need root.
+//! Tests for standalone sandboxes (pods), transient processes (builds) and volume drivers. Requires root.
 
 use crate::harness::{self, Node, collect, command, no_network, on_node, refused, sh, within};
 use gantry_engine::{ErrorKind, Result, Rootfs, TransientRequest, VolumeDriver, VolumeRequest};
@@ -91,7 +90,7 @@ fn a_process_runs_on_a_root_and_leaves_only_what_it_wrote() {
         }
         assert_eq!(std::fs::read_to_string(layers.upper.join("made")).unwrap(), "made\n");
         assert!(node.engine.containers.list().is_empty());
-        // Dropping the handle of a process ends the process.
+        // Dropping the handle kills the process.
         let process = node.engine.containers.run_transient(step("echo $$ >/pid; sleep 1000")).await.unwrap();
         harness::until("the process to run", || layers.upper.join("pid").exists()).await;
         drop(process);
@@ -109,7 +108,7 @@ fn is_empty(dir: &Path) -> bool {
     std::fs::read_dir(dir).map_or(true, |mut entries| entries.next().is_none())
 }
 
-/// A driver that keeps volumes in its own folder, and records the calls.
+/// A driver that stores volumes in its own directory and records all calls.
 struct RecordingDriver {
     dir: PathBuf,
     asked: Mutex<Vec<String>>,

@@ -1,5 +1,4 @@
-//! Simultaneous requests: a container that is being created keeps what it needs, renames apply at once, and
-//! half of a connect is undone. All these tests need root.
+//! Tests for concurrent and interrupted create, rename and connect requests. Requires root.
 
 use crate::harness::{Node, command, no_network, on_node, sh};
 use gantry_api::config::HostConfig;
@@ -36,7 +35,7 @@ fn a_rename_that_is_given_up_frees_the_old_name_all_the_same() {
     on_node(|node| async move {
         let id = node.create("old", sh("true"), no_network()).await;
         let containers = &node.engine.containers;
-        // It is begun, and dropped as soon as it waits.
+        // Poll the rename once, then cancel it.
         let _unfinished = futures_util::FutureExt::now_or_never(containers.rename(&id, "new"));
         while containers.get(&id).unwrap().name != "new" {
             tokio::task::yield_now().await;
@@ -107,7 +106,7 @@ fn a_renamed_container_has_its_new_name_in_its_networks_at_once() {
             .unwrap()
             .names;
         assert!(shown.contains(&"uno".to_owned()) && !shown.contains(&"one".to_owned()), "{shown:?}");
-        // This simulates a process that dies after it wrote the record, but before it updated the networks.
+        // Simulate a crash after writing the record but before updating the networks.
         node.networks.rename(&SandboxId::parse(&one).unwrap(), "one").unwrap();
         let node = node.reopen().await;
         let names = member_names(&node);
@@ -125,8 +124,7 @@ fn halves_of_connects_and_disconnects_are_put_in_order_by_the_next_engine() {
         }
         node.engine.containers.connect("whole", &one, EndpointSpec::default()).await.unwrap();
         let attachment = |name: &str| Attachment { network: name.into(), ..Attachment::default() };
-        // This simulates a connect whose client never got an answer, and a disconnect that is not in the
-        // record.
+        // Simulate an unacknowledged connect and an unrecorded disconnect.
         node.networks.connect(&SandboxId::parse(&one).unwrap(), &attachment("half")).unwrap();
         let front = node.networks.inspect("front").unwrap().id;
         node.networks.disconnect(&SandboxId::parse(&two).unwrap(), front.as_str()).unwrap();

@@ -1,4 +1,4 @@
-//! The engine dies, and another one takes over. All these tests need root.
+//! Tests for recovery after an engine restart. Requires root.
 
 use crate::harness::{self, Node, command, no_network, on_node, sh, until, within};
 use futures_util::StreamExt;
@@ -82,7 +82,7 @@ fn a_killed_monitor_takes_its_container_along_and_says_so() {
         let state = node.engine.containers.get(&id).unwrap().state;
         assert!(state.error.contains("monitor died"), "{}", state.error);
         until("the process to go", || !std::path::Path::new(&format!("/proc/{process}")).exists()).await;
-        // The same while no engine runs.
+        // Repeat while the engine is down.
         node.engine.containers.start(&id).await.unwrap();
         let process = pid(&node, &id);
         node.engine.close().await;
@@ -96,7 +96,7 @@ fn a_killed_monitor_takes_its_container_along_and_says_so() {
     });
 }
 
-/// Kills the parent of a container's first process.
+/// Kills the monitor, which is the parent of the container's init process.
 fn kill_monitor(process: i32) {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap();
     let parent: i32 = stat.rsplit(')').next().unwrap().split_whitespace().nth(1).unwrap().parse().unwrap();
@@ -220,8 +220,7 @@ fn starting_stopping_and_removing_at_once_never_leaves_halves() {
     });
 }
 
-/// Each folder has the state that a process leaves if it is killed while it creates, fills or removes a
-/// volume.
+/// Each directory simulates a crash while creating, populating or removing a volume.
 #[test]
 fn volumes_and_their_directories_agree_whatever_a_dead_engine_was_doing() {
     on_node(|node| async move {
@@ -275,8 +274,7 @@ fn volumes_and_their_directories_agree_whatever_a_dead_engine_was_doing() {
         assert_eq!(ask("removing", "cat /data/file").await.1, "old\n", "still a volume");
         assert_eq!(ask("removed", "cat /data/file; cat /data/from-image").await.1, "seed\n", "really gone");
         assert_eq!(ask("filling", "cat /data/from-image").await.1, "seed\n", "filled again");
-        // The record of a container is removed, but not its volume, as if the engine had died between these
-        // steps.
+        // Simulate a crash between deleting a container's record and removing its volume.
         let dir = node.close().await;
         forget_container(&dir.path().join("data/engine.redb"), &orphaned);
         let node = Node::open(dir).await;

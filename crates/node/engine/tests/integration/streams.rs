@@ -1,5 +1,5 @@
-//! Output and exit codes always reach the client: slow readers, rotated logs, containers that are already
-//! gone. All these tests need root.
+//! Tests that output and exit codes reach clients despite slow readers, log rotation and container removal.
+//! Requires root.
 
 use crate::harness::{self, Node, collect, command, no_network, on_node, sh, within};
 use futures_util::StreamExt;
@@ -37,8 +37,7 @@ fn a_container_that_removed_itself_tells_its_exit_code_for_a_while() {
             let wait = node.engine.containers.wait(reference, WaitCondition::NotRunning).unwrap();
             assert_eq!(within(wait.done()).await.unwrap().code, 3, "{reference}");
         }
-        // The name now belongs to the next container. And a client that removes a container itself gets no
-        // exit code for it afterwards.
+        // The name now refers to a new container, and explicit removal discards the cached exit code.
         let id = node.run("gone", command(&["sleep", "1000"]), host()).await;
         node.engine
             .containers
@@ -90,7 +89,8 @@ fn a_log_that_rotates_while_it_is_read_has_no_hole() {
     on_node(|node| async move {
         let endless = "i=0; while :; do i=$((i+1)); echo $i; done";
         let id = node.run("", sh(endless), rotating("20k", "4")).await;
-        // A read counts once the files are rotating. The program may not have begun when the first ones are done.
+        // Only count reads once rotation has begun, since the first ones may finish before the process writes
+        // anything.
         let (mut counted, begun) = (0, std::time::Instant::now());
         while counted < 30 {
             let read = numbers(open_log(&node, &id, false).await).await;
@@ -120,7 +120,7 @@ fn a_container_is_committed_while_it_ends() {
 fn a_signal_right_after_the_start_is_not_lost() {
     on_node(|node| async move {
         for _ in 0..10 {
-            // The program sets its handler some time after the start request was answered.
+            // The process installs its handler some time after the start request returns.
             let script =
                 "i=0; while [ $i -lt 3000 ]; do i=$((i+1)); done; trap 'exit 9' TERM; while :; do :; done";
             let id = node.run("", sh(script), no_network()).await;

@@ -1,4 +1,5 @@
-//! The steps of a move hold across a restart of the engine. One engine is both source and target, under two names.
+//! Tests that volume move steps survive engine restarts. One engine acts as both source and target, using two
+//! volume names.
 
 use crate::harness::{Node, no_network, on_node, refused, sh};
 use gantry_api::config::HostConfig;
@@ -37,7 +38,7 @@ fn a_fence_and_a_complete_copy_outlive_the_engine() {
             ..MovedVolume::default()
         };
         let mut staging = node.engine.volumes.stage(&copy).await.unwrap();
-        assert!(refused(node.engine.volumes.publish(&copy).await).1.contains("is gone"));
+        assert!(refused(node.engine.volumes.publish(&copy).await).1.contains("no longer exists"));
         node.engine.volumes.remove_original(&original).await.unwrap();
         assert!(node.engine.volumes.get("old").is_ok(), "it is not fenced");
 

@@ -1,5 +1,5 @@
-//! Copies a writable layer as it is. An archive would not do: it takes files named `.wh.…` for removals, fills holes, and has no
-//! sockets. A container wrote the layer, so every path is resolved beneath its root.
+//! Makes an exact copy of a writable layer. A tar archive would treat `.wh.*` files as whiteouts, expand
+//! sparse files and omit sockets. The layer is untrusted, so every path is resolved beneath its root.
 
 use crate::error::{Result, io};
 use gantry_images::pack::{TreeEntry, walk};
@@ -12,7 +12,7 @@ use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// Copies all that is in one folder into an empty one. Nobody may write to either. Blocks.
+/// Recursively copies `from` into the empty directory `to`. Neither may be modified concurrently. Blocking.
 pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
     let (source, target) = (Root::open(from)?, Root::open(to)?);
     let all = walk(&source)
@@ -31,12 +31,12 @@ pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
             (_, kind) => target.mknod(path, kind, 0o600, stat.st_rdev)?,
         }
     }
-    // Now that nothing more is put into a folder, its time stays.
+    // Set attributes last, because adding entries changes a directory's mtime.
     all.iter().try_for_each(|found| attributes(&source, &target, &found.path, &found.stat))?;
     attributes(&source, &target, Path::new(""), &source.stat("", Links::Keep)?)
 }
 
-/// Copies the parts of a file that are no holes.
+/// Copies a file's data, preserving holes.
 fn content(mut old: File, mut new: File) -> std::io::Result<()> {
     new.set_len(old.metadata()?.len())?;
     let mut end = 0;
@@ -52,14 +52,15 @@ fn content(mut old: File, mut new: File) -> std::io::Result<()> {
     }
 }
 
-/// The owner comes first, because a new one clears set-user-id bits and capabilities.
+/// Copies the owner, mode, xattrs and timestamps. The owner is set first because chown clears setuid bits and
+/// capabilities.
 fn attributes(source: &Root, target: &Root, path: &Path, stat: &Stat) -> Result<()> {
     target.chown(path, Links::Keep, Owner { uid: Some(stat.st_uid), gid: Some(stat.st_gid) })?;
     if FileType::from_raw_mode(stat.st_mode) != FileType::Symlink {
         target.chmod(path, stat.st_mode & 0o7777)?;
     }
     for name in source.list_xattrs(path, Links::Keep)? {
-        // overlayfs's other marks refer to the inodes of the other engine, and SELinux's labels belong to the host.
+        // Other overlayfs xattrs refer to the source engine's inodes, and SELinux labels are host-specific.
         let is_foreign =
             name.as_bytes().starts_with(b"trusted.overlay.") && name != gantry_images::unpack::opaque_mark();
         if let Some(value) =

@@ -1,7 +1,7 @@
-//! Compressing the rotated files of logs, one after the other, on a thread that lets everybody else go first.
+//! Compresses rotated log files sequentially on a low-priority thread.
 //!
-//! The compressed file gets its name when the disk has all of it, and only then the plain one is removed. So a process that
-//! dies, or a disk that is full, leaves the plain file or both, and the next round begins again.
+//! The compressed file is synced and renamed into place before the plain file is removed. A crash or a full
+//! disk therefore leaves the plain file intact, and the next scan retries.
 
 use super::Log;
 use super::file::LogFile;
@@ -17,13 +17,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time between two rounds. Each costs one stat(2) for each container.
+/// Interval between scans. Each scan costs one stat(2) per container.
 const SCAN_INTERVAL: Duration = Duration::from_secs(5);
-/// With this nice value the thread still gets a tenth of a busy processor.
+/// At this nice value the thread still gets about 10% of a busy CPU.
 const NICE: i32 = 10;
-/// The file that is being written, beside the log.
+/// Temporary output file in the log directory.
 const TEMP_FILE: &str = "packing.gz";
-/// A rotation is over in microseconds, unless the monitor has lost the processor. So often a millisecond is waited for it.
+/// Attempts to take the rotation lock, 1 ms apart. A rotation takes microseconds unless the monitor is
+/// preempted.
 const MAX_ROTATION_POLLS: usize = 200;
 
 /// Compresses the logs of all containers, until the engine closes.
@@ -40,14 +41,15 @@ pub(crate) async fn run(context: Arc<Context>, directory: Arc<ContainerIndex>) {
             continue;
         }
         let (done, is_done) = tokio::sync::oneshot::channel::<()>();
-        // Not a thread of tokio's, which would keep the nice value. Without a thread, the next round tries again.
+        // Use a dedicated thread, since a Tokio thread would keep the nice value. If spawning fails, the next
+        // scan retries.
         let _ = std::thread::Builder::new().name("log-packing".to_owned()).spawn(move || {
             let _done = done;
             let _ = set_scheduler(SchedulerAttributes { nice: NICE, ..SchedulerAttributes::default() });
             for log in logs.iter().take_while(|_| !closing.is_cancelled()) {
-                // A container that was removed meanwhile is no failure.
+                // Ignore errors caused by concurrent removal of the container.
                 if let Some(error) = log.compress().err().filter(|_| log.path.exists()) {
-                    tracing::warn!(error = error.full_message(), "a log stays as it is for now");
+                    tracing::warn!(error = error.full_message(), "failed to compress log; will retry");
                 }
             }
         });
@@ -56,13 +58,14 @@ pub(crate) async fn run(context: Arc<Context>, directory: Arc<ContainerIndex>) {
 }
 
 impl Log {
-    /// Compresses the rotated files. `path.1` comes last, so that it tells whether there is work. Blocks.
+    /// Compresses the rotated files. `path.1` is done last, so its presence indicates remaining work.
+    /// Blocking.
     pub(super) fn compress(&self) -> Result<()> {
         if !name(&self.path, 1, Form::Plain).exists() {
             return Ok(());
         }
         let unfinished = self.path.with_file_name(TEMP_FILE);
-        // Files move meanwhile, so the oldest is looked for anew each time.
+        // Rotation may rename files concurrently, so look up the oldest on every iteration.
         let oldest = || {
             (1..self.max_file)
                 .rev()
@@ -86,7 +89,7 @@ impl Log {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Outcome::Done),
             file => LogFile::new(file?, Form::Plain)?,
         };
-        // The last room of a disk belongs to the containers.
+        // Leave the remaining disk space to the containers.
         let disk = rustix::fs::fstatvfs(&plain.file)?;
         if disk.f_bavail.saturating_mul(disk.f_frsize) < plain.length()? {
             return Ok(Outcome::Later);
@@ -104,7 +107,8 @@ impl Log {
         Ok(Outcome::Later)
     }
 
-    /// Puts a compressed file where rotations have taken the plain one meanwhile, unless that is gone.
+    /// Replaces the plain file with the compressed one at its current rotation number. Does nothing if it has
+    /// been rotated away.
     fn replace(&self, plain: &LogFile, packed: &Path, _turn: &RotationLock) -> std::io::Result<()> {
         let is_there = |number: &u32| {
             let found = name(&self.path, *number, Form::Plain).metadata();
@@ -116,7 +120,7 @@ impl Log {
     }
 }
 
-/// What became of a file.
+/// Result of an attempt to compress one file.
 enum Outcome {
     Done,
     Later,

@@ -1,4 +1,4 @@
-//! The files of a log that a running monitor delivers, starting with the present one.
+//! Receives open log files from a running monitor, starting with the current file.
 
 use super::LogFile;
 use crate::error::{Error, Result};
@@ -18,15 +18,15 @@ use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
-/// How many files may wait for a reader. After that the monitor waits, but only for a short time.
+/// Maximum number of files queued for a reader. Beyond this, the monitor waits briefly.
 const MAX_PENDING_FILES: usize = 256;
-/// How many bytes may wait for a reader. Most of these files were already removed by rotation, so they use
-/// disk space that nobody sees.
+/// Maximum bytes queued for a reader. Most queued files are already unlinked by rotation but still use disk
+/// space.
 const MAX_PENDING_BYTES: u64 = 256 << 20;
-/// How long a monitor may take to deliver its first file. One of an older version delivers none.
+/// Timeout for the first file. Older monitors never send one.
 const FIRST_FILE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Delivers each later file when it is created.
+/// Yields each new log file as the monitor creates it.
 #[derive(Debug)]
 pub(super) struct Feed {
     files: mpsc::Receiver<Result<LogFile>>,
@@ -34,8 +34,8 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    /// Requests the log from a monitor. Returns the feed, and the file that is being written now; `None` if
-    /// the monitor does not run or delivers nothing.
+    /// Subscribes to a monitor's log and returns the feed and the current file. Returns `None` if the monitor
+    /// is not running or sends no file.
     pub async fn join(monitor: &Path) -> Option<(Feed, LogFile)> {
         let mut stream = monitor::connect(monitor, Subscription::LOG).await.ok()?;
         let first = match tokio::time::timeout(FIRST_FILE_TIMEOUT, receive(&mut stream)).await {
@@ -49,21 +49,21 @@ impl Feed {
         Some((Feed { files, behind }, first))
     }
 
-    /// The next file; `None` when the log has ended.
+    /// Returns the next file, or `None` once the log is complete.
     pub async fn next(&mut self) -> Result<Option<LogFile>> {
         self.files.recv().await.transpose()
     }
 
-    /// Reports that a file has been read to its end.
+    /// Subtracts a fully read file from the backlog.
     pub fn left(&self, file: &LogFile) {
         let length = file.length().unwrap_or(0);
-        // A file from before the feed was never counted.
+        // Saturate, because files that predate the feed were never counted.
         let less = |behind: u64| Some(behind.saturating_sub(length));
         let _ = self.behind.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
     }
 }
 
-/// Receives files at once, so that the monitor never waits for a slow client.
+/// Receives files eagerly so that a slow client never blocks the monitor.
 async fn collect(
     mut stream: UnixStream,
     mut present: File,
@@ -79,8 +79,9 @@ async fn collect(
             Ok(Message::File(next)) => next,
             Ok(Message::End) => return,
             Err(_) => {
-                let error =
-                    Error::Incomplete("the container's monitor has ended, or could not wait for this reader");
+                let error = Error::Incomplete(
+                    "the container's monitor exited or disconnected this reader for being too slow",
+                );
                 let _ = sender.send(Err(error)).await;
                 return;
             }
@@ -95,7 +96,9 @@ async fn collect(
         match next.file.try_clone() {
             Ok(file) => present = file,
             Err(error) => {
-                let _ = sender.send(Err(crate::error::io("hold a file of", "log")(error))).await;
+                let _ = sender
+                    .send(Err(crate::error::io("duplicate the file descriptor of the", "log")(error)))
+                    .await;
                 return;
             }
         }
@@ -121,7 +124,7 @@ async fn receive(stream: &mut UnixStream) -> std::io::Result<Message> {
     }
 }
 
-/// This reads one byte at a time, because each may come with its own descriptor.
+/// Receives a single-byte message. Each byte may carry its own file descriptor, so reads cannot be batched.
 fn receive_now(stream: &UnixStream) -> std::io::Result<Message> {
     let mut byte = [0_u8; 1];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];

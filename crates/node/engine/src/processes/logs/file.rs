@@ -1,7 +1,7 @@
-//! An open file of a log, plain or compressed.
+//! An open log file, plain or compressed.
 //!
-//! A reader may meet the same lines in both forms, because a file is compressed while it looks. So the header of a compressed
-//! file says of which plain one it was made.
+//! A reader may see both forms of a file that is being compressed. To detect such duplicates, the gzip header
+//! identifies the original plain file.
 
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
@@ -11,26 +11,26 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, MetadataExt};
 
-/// Bytes of one read.
+/// Read size in bytes.
 pub(super) const CHUNK_SIZE: usize = 64 * 1024;
 
-/// Inode and time of the last change of a plain file. An inode alone is used again for later files.
+/// Inode number and mtime of a plain file. The inode number alone could be reused by a later file.
 type Stamp = [u8; 24];
-/// The stamp is a subfield of gzip's extra field: two letters and a length (RFC 1952, 2.3.1.1).
+/// ID and length of the gzip extra subfield that holds the stamp (RFC 1952, section 2.3.1.1).
 const SUBFIELD: [u8; 4] = [b'G', b'y', 24, 0];
 /// The offset of the first subfield in a file.
 const SUBFIELD_OFFSET: u64 = 12;
-/// Level 1 has no Huffman tables of its own, which makes logs half as large again.
+/// Level 1 uses only static Huffman tables, which makes logs about 50% larger.
 const LEVEL: Compression = Compression::new(2);
 
-/// See the module's text.
+/// A log file that is transparently decompressed when read.
 #[derive(Debug)]
 pub(super) struct LogFile {
     pub file: File,
     /// Device and inode.
     pub id: (u64, u64),
     pub form: Form,
-    /// Exists from the first read of a compressed file on.
+    /// Decoder for a compressed file, created on first read.
     unpacked: Option<Box<BufReader<MultiGzDecoder<File>>>>,
 }
 
@@ -40,18 +40,18 @@ impl LogFile {
         Ok(LogFile { file, id: (data.dev(), data.ino()), form, unpacked: None })
     }
 
-    /// Its size on the disk.
+    /// Returns the on-disk size in bytes.
     pub fn length(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
     }
 
-    /// Whether both have the same lines.
+    /// Returns whether both are the same log file, possibly in different forms.
     pub fn is(&self, other: &LogFile) -> bool {
         let is_packed = self.form == Form::Packed || other.form == Form::Packed;
         self.id == other.id || is_packed && self.stamp().is_some_and(|own| other.stamp() == Some(own))
     }
 
-    /// `None` for a file that somebody else has compressed.
+    /// Returns the identity of the plain file, or `None` if it was compressed by another tool.
     fn stamp(&self) -> Option<Stamp> {
         if self.form == Form::Plain {
             let data = self.file.metadata().ok()?;
@@ -64,9 +64,10 @@ impl LogFile {
         subfield.strip_prefix(&SUBFIELD)?.try_into().ok()
     }
 
-    /// Begins the compressed form of this plain file.
+    /// Creates a gzip encoder whose header identifies this file.
     pub fn packer(&self, target: File) -> io::Result<GzEncoder<File>> {
-        let stamp = self.stamp().ok_or_else(|| io::Error::other("the file has no time"))?;
+        let stamp =
+            self.stamp().ok_or_else(|| io::Error::other("failed to read the file's modification time"))?;
         Ok(GzBuilder::new().extra([SUBFIELD.as_slice(), &stamp].concat()).write(target, LEVEL))
     }
 
@@ -78,7 +79,8 @@ impl LogFile {
         Ok(self.unpacked.insert(unpacked))
     }
 
-    /// Goes to where the last `wanted` lines begin, or to the beginning. Returns how many lines follow.
+    /// Seeks to the start of the last `wanted` lines. Returns the number of lines that remain, which may be
+    /// fewer.
     pub fn keep_last(&mut self, wanted: usize) -> io::Result<usize> {
         if self.form == Form::Plain {
             let (offset, found) = backwards(&self.file, self.length()?, wanted)?;
@@ -107,12 +109,12 @@ impl Read for LogFile {
     }
 }
 
-/// A damaged old file must not hide the newer ones.
+/// Treats decompression errors as EOF, so that a corrupt file does not hide newer ones.
 fn end_at_damage(read: io::Result<usize>) -> io::Result<usize> {
     read.or_else(|error| if error.raw_os_error().is_none() { Ok(0) } else { Err(error) })
 }
 
-/// The offset at which the last `wanted` lines begin, and how many there are.
+/// Returns the offset of the last `wanted` lines and the number of lines found.
 fn backwards(file: &File, length: u64, wanted: usize) -> io::Result<(u64, usize)> {
     if wanted == 0 {
         return Ok((length, 0));

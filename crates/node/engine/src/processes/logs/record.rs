@@ -1,7 +1,7 @@
-//! The records of a log: one JSON object on each line.
+//! Parses log records, one JSON object per line.
 //!
-//! Nearly all are written by the monitor, always with the same keys in the same order. They are read without a JSON parser,
-//! and the texts of many share one allocation. Everything else goes to the parser.
+//! The monitor always writes the same keys in the same order. A fast path handles that layout and shares one
+//! allocation among many messages. Other records fall back to the JSON parser.
 
 use crate::request::{LogLine, StdStream};
 use bytes::{Bytes, BytesMut};
@@ -19,7 +19,7 @@ struct Record<'a> {
     time: Timestamp,
 }
 
-/// Parses whole lines. Damaged ones are left out (after a power failure in the middle of a write).
+/// Parses complete lines, skipping corrupt ones such as those torn by a power failure.
 pub(super) fn parse_all(lines: &[u8]) -> Vec<LogLine> {
     let mut texts = BytesMut::with_capacity(lines.len());
     let mut start = 0;
@@ -37,7 +37,7 @@ fn any(line: &[u8]) -> Option<LogLine> {
     Some(LogLine { stream, time: record.time, bytes: Bytes::from(record.log.into_owned()) })
 }
 
-/// Parses a record in the monitor's form. Its text is cut from `texts`.
+/// Fast path for records written by the monitor. The message is allocated from `texts`.
 fn usual(line: &[u8], texts: &mut BytesMut) -> Option<LogLine> {
     let rest = unescape(line.strip_prefix(br#"{"log":""#)?, texts)?;
     let (stream, rest) = match rest.strip_prefix(br#","stream":"stdout","time":""#) {
@@ -48,7 +48,7 @@ fn usual(line: &[u8], texts: &mut BytesMut) -> Option<LogLine> {
     Some(LogLine { stream, time, bytes: texts.split().freeze() })
 }
 
-/// Copies the rest of a JSON string. Returns what follows its closing quote.
+/// Unescapes a JSON string into `text` and returns the input after the closing quote.
 fn unescape<'a>(mut rest: &'a [u8], text: &mut BytesMut) -> Option<&'a [u8]> {
     loop {
         let (plain, special) = rest.split_at(memchr::memchr2(b'"', b'\\', rest)?);
@@ -62,7 +62,7 @@ fn unescape<'a>(mut rest: &'a [u8], text: &mut BytesMut) -> Option<&'a [u8]> {
             [_, b'u', after @ ..] => {
                 let (digits, after) = after.split_at_checked(4)?;
                 let add = |code: u32, digit: &u8| Some(code * 16 + char::from(*digit).to_digit(16)?);
-                // Half of a surrogate pair is no character, so pairs are left to the parser.
+                // A surrogate is not a valid `char`, so surrogate pairs fall back to the JSON parser.
                 (char::from_u32(digits.iter().try_fold(0, add)?)?, after)
             }
             _ => return None,

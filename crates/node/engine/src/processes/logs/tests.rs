@@ -1,4 +1,4 @@
-//! Tests of the reader, on files that they write themselves.
+//! Log reader tests using generated log files.
 
 use super::*;
 use futures_util::StreamExt;
@@ -131,7 +131,7 @@ async fn a_file_that_a_death_left_in_both_forms_is_read_once() {
     let kept = scratch.0.with_file_name("kept");
     std::fs::hard_link(rotated(&scratch.0, 1), &kept).unwrap();
     scratch.log().compress().unwrap();
-    // First the engine dies between its two steps, then the monitor in the middle of a rotation.
+    // Simulate an engine crash between rename and unlink, then a monitor crash during rotation.
     for number in [1, 2] {
         std::fs::hard_link(&kept, rotated(&scratch.0, number)).unwrap();
         assert_eq!(read(&scratch, BOTH).await, numbered(0..5));
@@ -180,7 +180,7 @@ async fn following_goes_on_over_a_rotation_until_the_end() {
     for expected in 2..5 {
         assert_eq!(text(lines.next().await.unwrap().unwrap()), format!("line {expected}\n"));
     }
-    // Someone else truncates the file, and the log continues.
+    // Logging continues after an external truncation.
     File::create(&scratch.0).unwrap();
     scratch.write(0, 5..6);
     assert_eq!(text(lines.next().await.unwrap().unwrap()), "line 5\n");
@@ -194,7 +194,7 @@ async fn a_reader_has_all_that_was_there_when_it_began() {
     scratch.write(1, 0..3);
     scratch.write(0, 3..6);
     let lines = open(&scratch, BOTH, std::future::ready(EndReason::Over));
-    // More is written, the log is rotated, and the file is removed before it was read.
+    // Append, rotate and remove the file before the reader catches up.
     scratch.write(0, 6..9);
     std::fs::remove_file(rotated(&scratch.0, 1)).unwrap();
     std::fs::rename(&scratch.0, rotated(&scratch.0, 1)).unwrap();

@@ -1,4 +1,4 @@
-//! The side of a pass that has the copy.
+//! The receiving side of a volume transfer.
 
 use super::tree::{self, FileId, Inode, Kind, Tree};
 use super::wire::{
@@ -14,42 +14,42 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-/// More than the labels that the API accepts.
+/// Large enough for any set of labels that the API accepts.
 const MAX_HEADER_BYTES: u64 = 16 << 20;
-/// What a copy leaves free, so that the node can still write its own records.
+/// Disk space kept free so that the node can still write its own records.
 const RESERVED_BYTES: u64 = 64 << 20;
-/// After so many bytes, the free space is checked again.
+/// Bytes written between free space checks.
 const SPACE_CHECK_BYTES: u64 = 16 << 20;
-/// After so many bytes of one file, the disk begins to write them. Then the sync at the end has little left to do.
+/// Bytes written to a file before writeback is started, which keeps the final sync short.
 const WRITEBACK_BYTES: u64 = 512 << 10;
 
-/// A copy, and what is known about it. Nothing else may write to its directories.
+/// A copy of the sender's tree and its sync state. Requires exclusive write access to its directories.
 pub struct Mirror {
     data: Root,
-    /// Holds files between their old name and their new one.
+    /// Temporary location for files that are being renamed.
     parked: Root,
     key: Key,
     /// The sender's last header.
     header: Vec<u8>,
-    /// The sender's last listing. The copy has these names.
+    /// The sender's last listing, which matches the paths in the copy.
     tree: Tree,
-    /// By the sender's ids, so that a renamed file is not copied again.
+    /// File state keyed by the sender's file ID, so that renamed files are not copied again.
     contents: HashMap<FileId, Content>,
 }
 
-/// If the sender lists a settled file with the same ctime, mtime and size again, it has not changed.
+/// A file's ctime, mtime and size. A settled file is unchanged as long as these are.
 type Version = (FileTime, FileTime, u64);
 
 fn version(inode: &Inode) -> Version {
     (inode.changed, inode.attributes.modified, inode.size)
 }
 
-/// What the copy of a regular file has.
+/// Sync state of a regular file in the copy.
 #[derive(Default)]
 struct Content {
     /// `None` if the file has to be read again.
     version: Option<Version>,
-    /// In order, with only holes between them. What follows the last one is unknown.
+    /// Known segments in offset order, separated only by holes. Data after the last one is undefined.
     segments: Vec<Segment>,
 }
 
@@ -58,13 +58,13 @@ fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
 }
 
 impl Mirror {
-    /// Creates a copy in two empty directories of one file system. `key` must be random.
+    /// Creates a mirror from two empty directories on the same file system. `key` must be random.
     pub fn new(data: Root, parked: Root, key: [u8; 16]) -> Self {
         Self { data, parked, key, header: Vec::new(), tree: Tree::new(), contents: HashMap::new() }
     }
 
-    /// Receives one pass, and does not wait for the disk. `on_header` is called before anything is written.
-    /// If the header differs from that of the last pass, no timestamp is trusted, and all files are compared again.
+    /// Receives one pass without syncing to disk. Calls `on_header` before writing anything. If the header
+    /// has changed since the last pass, timestamps are ignored and all files are compared again.
     pub fn receive(
         &mut self,
         stream: impl Read + Write,
@@ -97,15 +97,15 @@ impl Mirror {
             writer.receive_file(path, inode, self.contents.entry(inode.id).or_default(), &mut wire)?;
         }
         self.verify(is_final)?;
-        require(wire.tag()? == END, "more than was requested")
+        require(wire.tag()? == END, "more data than was requested")
     }
 
-    /// Gives the copy the names of a new listing. New files are empty.
+    /// Creates, renames and removes entries to match a new listing. New files are left empty.
     fn restructure(&mut self, new: Tree) -> Result<()> {
         let old = std::mem::take(&mut self.tree);
         let files: HashSet<FileId> =
             new.values().filter(|it| it.kind == Kind::File).map(|it| it.id).collect();
-        // One name that each inode has in the copy.
+        // One existing path per inode, to use as a hard link source.
         let (mut names, mut parked) = (HashMap::<FileId, &[u8]>::new(), HashSet::new());
         for (path, inode) in old.iter().rev() {
             if !is_in(&new, path, inode) {
@@ -133,7 +133,7 @@ impl Mirror {
         }
         for id in parked {
             let removed = rustix::fs::unlinkat(&self.parked, parked_name(id), AtFlags::empty());
-            removed.map_err(failed("remove an old name below", b""))?;
+            removed.map_err(failed("remove a stale hard link under", b""))?;
         }
         self.contents.retain(|id, _| files.contains(id));
         self.tree = new;
@@ -173,7 +173,7 @@ impl Mirror {
         Ok(created?)
     }
 
-    /// Asks for the files that may have changed, and returns them in the order in which they come.
+    /// Requests the files that may have changed and returns them in transfer order.
     fn request<S: Read + Write>(&mut self, wire: &mut Wire<S>) -> Result<Vec<(Vec<u8>, Arc<Inode>)>> {
         let (mut stale, mut seen) = (Vec::new(), HashSet::new());
         wire.put_raw(&self.key);
@@ -197,8 +197,8 @@ impl Mirror {
         wire.flush().map(|()| stale)
     }
 
-    /// Lists the copy anew, compares it with the sender's listing, and sets the attributes that differ. Writes and new
-    /// names change some, so this comes last.
+    /// Rescans the copy, compares it with the sender's listing and fixes any attributes that differ. Must run
+    /// last, because writes and renames change attributes.
     fn verify(&self, is_final: bool) -> Result<()> {
         let found = tree::scan(&self.data, i64::MIN)?;
         let (mut copies, mut originals) = (HashMap::new(), HashMap::new());
@@ -220,9 +220,10 @@ impl Mirror {
                 tree::set_attributes(&file, original).and_then(|()| tree::inspect(&file, i64::MIN))
             });
             let mut attributes = updated.map_err(failed("set the attributes of", path))?.attributes;
-            // Some file systems have only seconds.
+            // Some file systems only have one-second timestamp resolution.
             attributes.modified.nanoseconds = original.attributes.modified.nanoseconds;
-            // Before the final pass, a mode and an ACL may be from different moments, and contradict each other.
+            // Before the final pass, the mode and ACL may have been read at different times and be
+            // inconsistent.
             if is_final && attributes != original.attributes {
                 return Err(TransferError::Mismatch(shown(path)));
             }
@@ -231,15 +232,15 @@ impl Mirror {
     }
 }
 
-/// Where the inode of a new name comes from.
+/// Source of the inode for a new directory entry.
 enum Origin<'p> {
     New,
     Parked,
-    /// It already has this path.
+    /// A hard link to this existing path.
     Link(&'p [u8]),
 }
 
-/// Whether a tree has this inode at this path. One directory is as good as another.
+/// Returns whether `tree` has this inode at `path`. Any two directories are considered equal.
 fn is_in(tree: &Tree, path: &[u8], inode: &Inode) -> bool {
     tree.get(path)
         .is_some_and(|it| it.kind == inode.kind && (it.kind == Kind::Directory || it.id == inode.id))
@@ -249,17 +250,18 @@ fn parked_name((device, inode): FileId) -> String {
     format!("{device}-{inode}")
 }
 
-/// Returns the disk space of a tree's files.
+/// Returns the allocated size of a tree's files in bytes.
 fn allocated(tree: &Tree) -> u64 {
     let mut seen = HashSet::new();
     sum(tree.values().filter(|it| it.allocated > 0 && seen.insert(it.id)).map(|it| it.allocated))
 }
 
-/// Fails unless so many bytes can be written. The parent is asked, because with a quota `data` shows only that.
+/// Fails unless the disk has space for `bytes`. Queries the parent, because `data` would report only its
+/// quota.
 fn check_space(data: &Root, bytes: u64) -> Result<()> {
     let fs = rustix::fs::openat(data, "..", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
         .and_then(rustix::fs::fstatvfs);
-    let fs = fs.map_err(failed("find the free space of", b""))?;
+    let fs = fs.map_err(failed("get the free space of", b""))?;
     let (needed, free) = (bytes.saturating_add(RESERVED_BYTES), fs.f_bavail.saturating_mul(fs.f_frsize));
     if needed > free { Err(TransferError::Full { needed, free }) } else { Ok(()) }
 }
@@ -268,13 +270,14 @@ struct Writer<'w> {
     data: &'w Root,
     hasher: Hasher,
     buffer: Vec<u8>,
-    /// The bytes since the last check of the free space. Others write too, and the listing may be a lie.
+    /// Bytes written since the last space check. Rechecking is needed because other processes write too and
+    /// the listing is untrusted.
     unchecked: u64,
     progress: &'w TransferProgress,
 }
 
 impl Writer<'_> {
-    /// Updates one file. `content` is true for it whenever the stream may break.
+    /// Updates one file, keeping `content` accurate at every point where the stream can fail.
     fn receive_file<S: Read + Write>(
         &mut self,
         path: &[u8],
@@ -283,13 +286,13 @@ impl Writer<'_> {
         wire: &mut Wire<S>,
     ) -> Result<()> {
         let mut tag = wire.tag()?;
-        // Only this module creates files here, so this is a regular one, and never a device.
+        // Only this module creates files here, so the path is always a regular file, never a device.
         let file = tree::open(self.data, path, OFlags::WRONLY).map_err(failed("open", path))?;
         if tag == SKIPPED {
             return resize(&file, content, inode.size).map_err(failed("resize", path));
         }
         let old = std::mem::take(&mut content.segments);
-        // What follows the known segments may be left of an interrupted pass, and must not show through a hole.
+        // Truncate stale data from an interrupted pass, which would otherwise appear where a hole should be.
         set_len(&file, old.last().map_or(0, Segment::end)).map_err(failed("resize", path))?;
         let (mut position, mut unsynced) = (0, 0);
         while tag != END {
@@ -300,7 +303,7 @@ impl Writer<'_> {
                 DATA => wire.segment(inode.size)?,
                 _ => return Err(TransferError::Protocol("an unknown record")),
             };
-            require(segment.offset >= position, "segments that overlap")?;
+            require(segment.offset >= position, "overlapping segments")?;
             punch_hole(&file, &old, position, segment.offset).map_err(failed("punch a hole in", path))?;
             if tag == DATA {
                 self.write(&file, path, segment, wire)?;
@@ -333,7 +336,7 @@ impl Writer<'_> {
             self.hasher.segment(segment.offset, data) == segment,
             "data that does not match its checksum",
         )?;
-        // No file system stores less than a page.
+        // File systems allocate at least one page.
         self.unchecked += segment.len.next_multiple_of(4096);
         if self.unchecked >= SPACE_CHECK_BYTES {
             self.unchecked = 0;
@@ -344,11 +347,11 @@ impl Writer<'_> {
 }
 
 fn set_len(file: &File, len: u64) -> io::Result<()> {
-    // After a truncation to 0, ext4 writes the file out when it is closed.
+    // Avoid needless truncation: ext4 flushes a file on close if it was truncated to 0.
     if file.metadata()?.len() == len { Ok(()) } else { file.set_len(len) }
 }
 
-/// Gives a file its size, with a hole after its last segment.
+/// Sets a file's size, leaving a hole after the last segment.
 fn resize(file: &File, content: &Content, size: u64) -> io::Result<()> {
     set_len(file, content.segments.last().map_or(0, Segment::end))?;
     set_len(file, size)

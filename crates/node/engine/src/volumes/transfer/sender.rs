@@ -1,4 +1,4 @@
-//! The side of a pass that has the original.
+//! The sending side of a volume transfer.
 
 use super::tree::{self, Inode, Kind, Tree};
 use super::wire::{
@@ -18,26 +18,26 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
-/// A write within this many seconds of the last one may leave a file's ctime as it is, because timestamps are coarse
-/// and are set before the data is written.
+/// Window in which a further write may leave a file's ctime unchanged, because timestamps are coarse and are
+/// set before the data is written.
 const SETTLE_SECS: i64 = 3;
-/// ext4, XFS and btrfs (linux/magic.h). They change the ctime when a clean page of a shared mapping is written to. On
-/// others, such as tmpfs, every pass has to read every file.
+/// Magic numbers of ext4, XFS and Btrfs (linux/magic.h), which update the ctime when a clean page of a shared
+/// mapping is written. On others, such as tmpfs, every pass must read every file.
 const RELIABLE_FILE_SYSTEMS: [FsWord; 3] = [0xEF53, 0x5846_5342, 0x9123_683E];
-/// After so many unchanged segments, the receiver learns of the progress.
+/// Number of unchanged segments between flushes, so that the receiver can report progress.
 const SAME_PER_FLUSH: u64 = 256;
 
-/// How one pass is sent.
+/// Options for one transfer pass.
 #[derive(Debug, Clone, Copy)]
 pub struct Pass {
-    /// Whether nothing may change during the pass.
+    /// Whether this is the final pass, during which the tree must not change.
     pub is_final: bool,
-    /// The receiver may skip a file in later passes if its ctime, in seconds since 1970, precedes this.
+    /// Unix time in seconds. The receiver may skip files with an earlier ctime in later passes.
     pub settled_before: i64,
 }
 
 impl Pass {
-    /// Returns a pass over a tree that begins now.
+    /// Creates the options for a pass over `root` that starts now.
     pub fn new(root: &Root, is_final: bool) -> Self {
         let is_reliable =
             rustix::fs::fstatfs(root).is_ok_and(|fs| RELIABLE_FILE_SYSTEMS.contains(&fs.f_type));
@@ -46,7 +46,7 @@ impl Pass {
     }
 }
 
-/// Sends one pass. The receiver gets `header` first, and also learns of an error.
+/// Sends one pass, starting with `header`. Errors are also reported to the receiver.
 pub fn send(root: &Root, header: &[u8], pass: Pass, stream: impl Read + Write) -> Result<()> {
     let mut wire = Wire::new(stream);
     let sent = send_tree(root, header, pass, &mut wire);
@@ -70,8 +70,8 @@ fn send_tree<S: Read + Write>(root: &Root, header: &[u8], pass: Pass, wire: &mut
     wire.raw(&mut key)?;
     let requests = read_requests(&listed, wire)?;
     if !pass.is_final && requests.keys().any(|path| listed[path].is_settled) {
-        // A write to a mapped page that is already dirty changes no timestamp. After this, all pages are clean: what was
-        // written before is read below, and what is written later changes the ctime that was listed.
+        // Writing to an already dirty mapped page updates no timestamp. Syncing cleans all pages, so earlier
+        // writes are read below and later ones change the ctime.
         let dir = root.open_dir("").map_err(failed("open", b""))?;
         rustix::fs::syncfs(dir).map_err(failed("sync", b""))?;
     }
@@ -87,7 +87,8 @@ fn send_tree<S: Read + Write>(root: &Root, header: &[u8], pass: Pass, wire: &mut
     if !pass.is_final {
         return Ok(());
     }
-    // The receiver verifies its copy meanwhile. A process of the host, or a bind mount, is not stopped by the move.
+    // Rescan while the receiver verifies its copy. The move does not stop writes from host processes or
+    // through bind mounts.
     wire.flush()?;
     let again = tree::scan(root, pass.settled_before)?;
     match tree::first_difference(&listed, &again, |a, b| {
@@ -98,7 +99,8 @@ fn send_tree<S: Read + Write>(root: &Root, header: &[u8], pass: Pass, wire: &mut
     }
 }
 
-/// Reads which files the receiver wants, each with the segments that it has. They are sent in the order of their paths.
+/// Reads the requested files and the segments that the receiver already has, sorted by path, which is the
+/// transfer order.
 fn read_requests<S: Read + Write>(
     listed: &Tree,
     wire: &mut Wire<S>,
@@ -116,11 +118,11 @@ fn read_requests<S: Read + Write>(
     Ok(requests)
 }
 
-/// Opens the very inode that was listed. Returns `None` if the path no longer leads to it.
+/// Opens a listed file. Returns `None` if the path no longer refers to the same inode.
 fn open(root: &Root, path: &[u8], inode: &Inode) -> Result<Option<File>> {
     let file = match root.open_regular(Path::new(OsStr::from_bytes(path)), Links::Keep) {
         Ok(file) => file,
-        // It is no regular file any more, or a process has a lease on it.
+        // The path is no longer a regular file, or a process holds a lease on it.
         Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::WouldBlock) => {
             return Ok(None);
         }
@@ -153,7 +155,7 @@ fn next_extent(file: &File, from: u64, size: u64) -> io::Result<Option<(u64, u64
 struct Reader {
     hasher: Hasher,
     buffer: Vec<u8>,
-    /// How many segments were unchanged.
+    /// Number of unchanged segments so far.
     unchanged: u64,
 }
 
@@ -174,7 +176,7 @@ impl Reader {
                 let len = (BLOCK_SIZE - offset % BLOCK_SIZE).min(end - offset);
                 let data = &mut self.buffer[..len as usize];
                 match file.read_exact_at(data, offset) {
-                    // It was truncated, which the next listing shows.
+                    // The file was truncated. The next listing will reflect that.
                     Err(error) if error.kind() == ErrorKind::UnexpectedEof => break 'file,
                     read => read.map_err(failed("read", path))?,
                 }

@@ -1,4 +1,4 @@
-//! Passes between two directories, over a pair of sockets.
+//! Transfer tests between two directories over a socket pair.
 
 use super::tree::{self, Attributes, Inode, Kind, Tree};
 use super::wire::{BLOCK_SIZE, DATA, END, ENTRY, Hasher, Segment, Wire};
@@ -17,11 +17,11 @@ use std::sync::Arc;
 
 const KEY: [u8; 16] = [7; 16];
 const BLOCK: usize = BLOCK_SIZE as usize;
-/// Every file is read again, as if it had changed just now.
+/// A pass that treats every file as recently changed.
 const LIVE: Pass = Pass { is_final: false, settled_before: i64::MIN };
 const FINAL: Pass = Pass { is_final: true, ..LIVE };
 
-/// A stream that counts what it reads, and ends after `limit` bytes.
+/// A stream that counts the bytes read and reports EOF after `limit`.
 struct Metered<R, W> {
     input: io::Take<R>,
     output: W,
@@ -69,7 +69,8 @@ impl Fixture {
         File::options().write(true).open(self.path(name)).unwrap()
     }
 
-    /// Runs a pass whose stream ends after `limit` bytes, and returns how many it took. `meanwhile` runs after the listing.
+    /// Runs a pass that is cut off after `limit` bytes and returns the bytes transferred. `meanwhile` runs
+    /// after the listing.
     fn try_pass(&mut self, pass: Pass, limit: u64, meanwhile: impl FnOnce()) -> Result<u64> {
         let (root, (near, far)) = (Root::open(self.path("")).unwrap(), UnixStream::pair().unwrap());
         let sender = std::thread::spawn(move || send(&root, b"header", pass, far).is_ok());
@@ -85,7 +86,7 @@ impl Fixture {
         received.map(|()| bytes)
     }
 
-    /// Runs a pass, compares the trees, and returns how many bytes it took.
+    /// Runs a pass, asserts that the trees match, and returns the bytes transferred.
     fn pass(&mut self, pass: Pass) -> u64 {
         let bytes = self.try_pass(pass, u64::MAX, || ()).unwrap();
         assert_eq!(describe(&self.dir.path().join("copy")), describe(&self.path("")));
@@ -93,7 +94,7 @@ impl Fixture {
         bytes
     }
 
-    /// Gives the receiver what a hostile sender has written.
+    /// Feeds the receiver a stream crafted by a malicious sender.
     fn receive(
         &mut self,
         entries: &[(&str, Kind, u64)],
@@ -148,13 +149,13 @@ fn pattern(len: usize) -> Vec<u8> {
 
 fn set_xattr(path: &Path, name: &str, value: &[u8]) {
     match rustix::fs::lsetxattr(path, name, value, XattrFlags::empty()) {
-        // The temporary directory may be on a file system without them.
+        // The temporary directory's file system may not support xattrs.
         Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
         Err(errno) => panic!("set {name}: {errno}"),
     }
 }
 
-/// An ACL that also lets user 1234 read.
+/// Returns an ACL that grants read access to UID 1234.
 fn acl() -> Vec<u8> {
     let entries =
         [(1_u16, 7_u16, u32::MAX), (2, 4, 1234), (4, 5, u32::MAX), (0x10, 5, u32::MAX), (0x20, 0, u32::MAX)];
@@ -257,7 +258,7 @@ fn a_pass_that_is_cut_off_anywhere_fails_and_can_be_repeated() {
     for limit in (0..600).step_by(23).chain((1..8).map(|half| half * BLOCK_SIZE / 2)) {
         it.write("file", pattern(4 * BLOCK));
         assert!(matches!(it.try_pass(LIVE, limit, || ()), Err(TransferError::Stream(_))), "{limit} bytes");
-        // Nothing of the interrupted pass may show through this hole.
+        // Data from the interrupted pass must not appear in this hole.
         file.set_len(0).unwrap();
         file.write_all_at(b"end", 4 * BLOCK_SIZE).unwrap();
         it.pass(LIVE);
@@ -281,10 +282,7 @@ fn the_final_pass_fails_if_something_still_writes() {
     let mut it = Fixture::new();
     let file = it.write("file", "x");
     let error = it.try_pass(FINAL, u64::MAX, || file.write_all_at(b"more", 1).unwrap()).unwrap_err();
-    assert!(
-        matches!(&error, TransferError::Peer(reason) if reason.contains("\"/file\" has changed")),
-        "{error}"
-    );
+    assert!(matches!(&error, TransferError::Peer(reason) if reason.contains("\"/file\" changed")), "{error}");
 }
 
 #[test]
@@ -302,7 +300,7 @@ fn a_hostile_sender_cannot_leave_the_copy() {
         assert!(matches!(refused, Err(TransferError::Protocol(_))), "{entries:?}");
     }
 
-    // A link of one pass is not the directory of the next.
+    // A symlink from one pass must not be followed when the next pass lists it as a directory.
     let mut it = Fixture::new();
     it.receive(&[("link", escape(), 0)], |wire| wire.put(END)).unwrap();
     it.receive(&[("link", Kind::Directory, 0), ("link/escaped", Kind::Directory, 0)], |wire| wire.put(END))

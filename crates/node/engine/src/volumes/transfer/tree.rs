@@ -1,4 +1,4 @@
-//! The metadata of a directory tree, and access to it that follows no link and enters no mount.
+//! Reads and writes directory tree metadata without following symlinks or crossing mount points.
 
 use super::{Result, failed};
 use gantry_linux::root::{self, FileTime, Owner, Root};
@@ -13,24 +13,24 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
-/// Both sides keep the listing in memory. This is enough for about five million files.
+/// Size limit of a listing, which both sides keep in memory. Enough for about five million files.
 pub(super) const MAX_LISTING_BYTES: u64 = 1 << 30;
-/// Each node gives a volume its own label when a container starts.
+/// Not copied, because each node relabels the volume when a container starts.
 const SELINUX_LABEL: &str = "security.selinux";
 
-/// The inodes by their relative paths. The root's is empty, and each directory precedes its content.
+/// Inodes by relative path. The root has the empty path, and directories sort before their contents.
 pub(super) type Tree = BTreeMap<Vec<u8>, Arc<Inode>>;
 
-/// The numbers of a device and of an inode on it.
+/// Device and inode numbers.
 pub(super) type FileId = (u64, u64);
 
-/// What cannot change during the life of an inode.
+/// File type, along with the properties that never change for an inode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Kind {
     Directory,
     File,
     Symlink(Vec<u8>),
-    /// A fifo, a socket, or a device with this number.
+    /// A FIFO, socket or device, with its device number.
     Special(FileType, u64),
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Attributes {
     pub uid: u32,
     pub gid: u32,
     pub modified: FileTime,
-    /// These include ACLs and capabilities.
+    /// Extended attributes, including ACLs and capabilities.
     pub xattrs: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
@@ -49,11 +49,11 @@ pub(super) struct Inode {
     pub id: FileId,
     pub kind: Kind,
     pub attributes: Attributes,
-    /// The length of a regular file, and otherwise 0.
+    /// Size in bytes for a regular file, otherwise 0.
     pub size: u64,
-    /// How much of that is on the disk.
+    /// Bytes allocated on disk, capped at `size`.
     pub allocated: u64,
-    /// The ctime. Unlike the mtime, no program can set it.
+    /// The ctime, which unlike the mtime cannot be set by applications.
     pub changed: FileTime,
     /// Whether the ctime is old enough that any further write changes it.
     pub is_settled: bool,
@@ -77,7 +77,7 @@ pub(super) fn split(path: &[u8]) -> (&[u8], &[u8]) {
     }
 }
 
-/// Whether an error means that a path was removed or replaced since it was listed.
+/// Returns whether an error means that a path was removed or replaced after it was listed.
 pub(super) fn is_gone(kind: io::ErrorKind, errno: Option<i32>) -> bool {
     matches!(kind, io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
         || errno == Some(Errno::LOOP.raw_os_error())
@@ -90,8 +90,8 @@ fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Lists a tree. What changes meanwhile may be missing. An inode is settled if its ctime precedes `settled_before`,
-/// which is in seconds since 1970.
+/// Lists a tree, possibly missing entries that change concurrently. Inodes whose ctime precedes
+/// `settled_before` (Unix seconds) are marked as settled.
 pub(super) fn scan(top: &Root, settled_before: i64) -> Result<Tree> {
     let own = open(top, b"", OFlags::PATH).and_then(|file| inspect(&file, settled_before));
     let mut tree = Tree::from([(Vec::new(), Arc::new(own.map_err(failed("inspect", b""))?))]);
@@ -109,13 +109,11 @@ pub(super) fn scan(top: &Root, settled_before: i64) -> Result<Tree> {
             };
             let found = open(&dir, &name, OFlags::PATH).and_then(|file| inspect(&file, settled_before));
             let Some(inode) = unless_gone(found).map_err(failed("inspect", &path))? else { continue };
-            // With hard links, a container can multiply large attributes without using the disk.
+            // Count xattrs per path, since hard links let a container multiply them without using disk space.
             let xattrs = inode.attributes.xattrs.iter().map(|(name, value)| name.len() + value.len());
             bytes += size_of::<Inode>() + path.len() + xattrs.sum::<usize>();
             if bytes as u64 > MAX_LISTING_BYTES {
-                return Err(failed("list", &path)(io::Error::other(
-                    "there are more files than one move can copy",
-                )));
+                return Err(failed("list", &path)(io::Error::other("the volume has too many files to move")));
             }
             if inode.kind == Kind::Directory {
                 pending.push(path.clone());
@@ -126,7 +124,7 @@ pub(super) fn scan(top: &Root, settled_before: i64) -> Result<Tree> {
     Ok(tree)
 }
 
-/// Reads the metadata behind a descriptor, which may be an `O_PATH` one.
+/// Reads a file's metadata. Works with `O_PATH` file descriptors.
 pub(super) fn inspect(file: &File, settled_before: i64) -> io::Result<Inode> {
     let meta = file.metadata()?;
     let kind = match FileType::from_raw_mode(meta.mode()) {
@@ -162,10 +160,10 @@ pub(super) fn inspect(file: &File, settled_before: i64) -> io::Result<Inode> {
     })
 }
 
-/// Gives the object behind an `O_PATH` descriptor the attributes of an inode of the same kind.
+/// Applies the attributes of `inode` to an `O_PATH` file descriptor of the same file type.
 pub(super) fn set_attributes(file: &File, inode: &Inode) -> io::Result<()> {
     let (fd, Attributes { mode, uid, gid, modified, xattrs }) = (file.as_fd(), &inode.attributes);
-    // This clears capabilities and set-user-id bits, so it comes first.
+    // Set the owner first, because chown clears capabilities and setuid bits.
     root::set_owner(fd, Owner { uid: Some(*uid), gid: Some(*gid) })?;
     // A new file inherits the default ACL of its directory.
     for name in root::list_xattrs(fd)? {
@@ -182,7 +180,7 @@ pub(super) fn set_attributes(file: &File, inode: &Inode) -> io::Result<()> {
     root::set_times(fd, *modified, *modified)
 }
 
-/// Returns a path that only one of two trees has, or whose inodes are not alike.
+/// Returns the first path that is missing from either tree or whose inodes fail `is_alike`.
 pub(super) fn first_difference<'t>(
     one: &'t Tree,
     other: &'t Tree,

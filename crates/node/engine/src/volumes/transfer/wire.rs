@@ -1,5 +1,5 @@
-//! The encoding of a pass. Numbers have eight bytes, little-endian, and byte strings follow their length. Everything
-//! that is read is checked here.
+//! Wire format for volume transfers. Integers are 64-bit little-endian, and byte strings are length-prefixed.
+//! All input is validated here.
 
 use super::tree::{Attributes, FileId, Inode, Kind, MAX_LISTING_BYTES, Tree, split};
 use super::{Result, TransferError};
@@ -15,16 +15,16 @@ pub(super) const SAME: u64 = 2;
 pub(super) const DATA: u64 = 3;
 pub(super) const SKIPPED: u64 = 4;
 pub(super) const END: u64 = 5;
-/// With a message, in place of any other tag of the sender.
+/// Followed by a message. The sender may send it in place of any other tag.
 pub(super) const ERROR: u64 = 6;
 
 /// Files are compared in blocks of this size. The receiver keeps 32 bytes for each.
 pub(super) const BLOCK_SIZE: u64 = 128 << 10;
-/// Segments begin at multiples of this, which limits their number.
+/// Segment alignment, which bounds the number of segments per file.
 pub(super) const SECTOR_SIZE: u64 = 512;
 /// `PATH_MAX`, without the terminating zero.
 pub(super) const MAX_PATH_LEN: u64 = 4095;
-/// `XATTR_SIZE_MAX`. It also limits messages.
+/// `XATTR_SIZE_MAX`. Also limits the length of error messages.
 const MAX_VALUE_LEN: u64 = 64 << 10;
 const BUFFER_SIZE: usize = 64 << 10;
 
@@ -33,8 +33,8 @@ type Checksum = [u8; 16];
 
 /// Computes checksums as AES-GCM tags, which is several times faster than SHA-256.
 ///
-/// With a fixed nonce, the tag is a universal hash. Whoever writes the files knows neither the random key nor any tag,
-/// and so cannot construct two blocks with the same checksum. The ciphertext is never used.
+/// With a fixed nonce, the tag is a universal hash. An attacker who controls the files sees neither the
+/// random key nor any tag, and so cannot construct a collision. The ciphertext is never used.
 pub(super) struct Hasher {
     key: LessSafeKey,
     scratch: Vec<u8>,
@@ -46,7 +46,7 @@ impl Hasher {
         Self { key: LessSafeKey::new(key), scratch: Vec::new() }
     }
 
-    /// Describes the data at an offset.
+    /// Computes the segment, including its checksum, for `data` at `offset`.
     pub fn segment(&mut self, offset: u64, data: &[u8]) -> Segment {
         self.scratch.clear();
         self.scratch.extend_from_slice(data);
@@ -58,7 +58,7 @@ impl Hasher {
     }
 }
 
-/// A range of a file that has no hole, and lies within one block.
+/// A contiguous range of file data within a single block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Segment {
     pub offset: u64,
@@ -81,7 +81,7 @@ pub(super) fn require(holds: bool, otherwise: &'static str) -> Result<()> {
     if holds { Ok(()) } else { Err(TransferError::Protocol(otherwise)) }
 }
 
-/// One end of a stream. What is put is sent with the next flush.
+/// One end of a transfer stream. Writes are buffered until the next flush.
 pub(super) struct Wire<S> {
     stream: BufReader<S>,
     out: Vec<u8>,
@@ -184,7 +184,7 @@ impl<S: Read + Write> Wire<S> {
         Ok(bytes)
     }
 
-    /// Reads a tag. [`ERROR`] becomes an error.
+    /// Reads a tag, converting [`ERROR`] to [`TransferError::Peer`].
     pub fn tag(&mut self) -> Result<u64> {
         match self.number()? {
             ERROR => {
@@ -207,11 +207,11 @@ impl<S: Read + Write> Wire<S> {
         self.raw(&mut segment.checksum)?;
         let Segment { offset, len, .. } = segment;
         let fits = (1..=BLOCK_SIZE).contains(&len) && offset.checked_add(len).is_some_and(|end| end <= size);
-        require(fits && offset.is_multiple_of(SECTOR_SIZE), "data that does not fit its file")
+        require(fits && offset.is_multiple_of(SECTOR_SIZE), "an out-of-bounds or misaligned segment")
             .map(|()| segment)
     }
 
-    /// Reads a tree in which every path leads through directories only, and all names of an inode share one [`Inode`].
+    /// Reads a listing and verifies that every entry's parent is a directory. Hard links share one [`Inode`].
     pub fn tree(&mut self) -> Result<Tree> {
         let (mut tree, mut inodes) = (Tree::new(), HashMap::<FileId, Arc<Inode>>::new());
         while self.has_entry()? {
@@ -227,7 +227,7 @@ impl<S: Read + Write> Wire<S> {
             };
             require(is_valid && !tree.contains_key(&path), "an invalid path")?;
             if inode.kind != Kind::Directory {
-                // In a tree that is changing, two names of one inode may have been inspected at different times.
+                // In a changing tree, hard links to one inode may have been listed with different metadata.
                 inode = Arc::clone(inodes.entry(inode.id).or_insert(inode));
             }
             tree.insert(path, inode);
@@ -241,7 +241,7 @@ impl<S: Read + Write> Wire<S> {
 
     fn inode(&mut self) -> Result<Inode> {
         let mode = self.number_below(1 << 16)?;
-        // To chown(2), the highest id means "unchanged".
+        // chown(2) treats u32::MAX as "unchanged".
         let (uid, gid) = (self.number_below(u32::MAX)?, self.number_below(u32::MAX)?);
         let is_settled = self.number_below(2)? == 1;
         let (id, device) = ((self.number()?, self.number()?), self.number()?);
@@ -251,14 +251,14 @@ impl<S: Read + Write> Wire<S> {
             FileType::Directory => Kind::Directory,
             FileType::RegularFile => Kind::File,
             FileType::Symlink => Kind::Symlink(target),
-            FileType::Unknown => return Err(TransferError::Protocol("an unknown type of file")),
+            FileType::Unknown => return Err(TransferError::Protocol("an unknown file type")),
             other => Kind::Special(other, device),
         };
         let max_size = if kind == Kind::File { i64::MAX.cast_unsigned() } else { 0 };
         require(allocated <= size && size <= max_size, "an invalid size")?;
         let (count, mut xattrs) = (self.number()?, BTreeMap::new());
         for index in 0.. {
-            require(self.received <= MAX_LISTING_BYTES, "more files than one move can copy")?;
+            require(self.received <= MAX_LISTING_BYTES, "too many files")?;
             if index == count {
                 break;
             }

@@ -1,6 +1,7 @@
-//! A node for tests: an engine with images, networks and real monitors, in its own namespaces and folders.
+//! Test harness that runs an engine with images, networks and real monitors in isolated namespaces and
+//! directories.
 //!
-//! It needs root, because it makes network and mount namespaces, mounts and cgroups.
+//! Requires root to create namespaces, mounts and cgroups.
 
 #![allow(dead_code, reason = "the builder's tests use only a part of it")]
 
@@ -21,10 +22,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The image of all tests: a static busybox.
+/// The static BusyBox image used by all tests.
 pub const IMAGE: &str = "gty-busybox:test";
 
-/// Folders and cgroup of one test's node.
+/// A test engine with its own directory and cgroup.
 pub struct Node {
     pub dir: tempfile::TempDir,
     pub cgroup: String,
@@ -33,7 +34,7 @@ pub struct Node {
     pub networks: Arc<Networks>,
 }
 
-/// Runs a test on its own node, and always removes the node afterwards.
+/// Runs a test on a fresh node and always cleans up afterward.
 pub fn on_node<F, W>(test: F)
 where
     F: FnOnce(Node) -> W + Send + 'static,
@@ -51,8 +52,8 @@ where
     });
 }
 
-/// Opens the image store of a node. A process that another test starts at this moment still has the lock of a store that was
-/// just closed, until it executes its program.
+/// Opens a node's image store, retrying while it is locked. A child forked by a concurrent test holds the
+/// lock of a just-closed store until it calls exec.
 fn open_images(dir: &Path) -> Arc<Store> {
     let begun = Instant::now();
     loop {
@@ -65,7 +66,7 @@ fn open_images(dir: &Path) -> Arc<Store> {
     }
 }
 
-/// Runs a test in its own network and mount namespaces, with a folder.
+/// Runs a test in new network and mount namespaces with a temporary directory.
 pub fn in_namespaces(test: impl FnOnce(tempfile::TempDir) + Send + 'static) {
     assert!(rustix::process::geteuid().is_root(), "this test needs root");
     monitor();
@@ -121,7 +122,7 @@ impl Drop for CleanUp {
     }
 }
 
-/// The `gantry-runtime` executable that `cargo xtask test` has built.
+/// Returns the path of the `gantry-runtime` built by `cargo xtask test`.
 pub fn monitor() -> PathBuf {
     std::env::var_os("GANTRY_RUNTIME").expect("GANTRY_RUNTIME is not set: run cargo xtask test").into()
 }
@@ -194,12 +195,12 @@ pub async fn open_engine(
     Engine::open(config, Arc::clone(images), Arc::clone(networks)).await.expect("engine")
 }
 
-/// A command line for `sh -c`.
+/// Returns a container configuration that runs `script` with `sh -c`.
 pub fn sh(script: &str) -> ContainerConfig {
     command(&["sh", "-c", script])
 }
 
-/// A container of the test image.
+/// Returns a container configuration that runs a command in the test image.
 pub fn command(words: &[&str]) -> ContainerConfig {
     ContainerConfig {
         image: IMAGE.to_owned(),
@@ -208,12 +209,12 @@ pub fn command(words: &[&str]) -> ContainerConfig {
     }
 }
 
-/// A host configuration without a network, which is the fastest.
+/// Returns a host configuration without networking, which starts fastest.
 pub fn no_network() -> HostConfig {
     HostConfig { network_mode: "none".to_owned(), ..HostConfig::default() }
 }
 
-/// A request in the form of Docker's API.
+/// Builds a create request from Docker API types.
 pub fn request(name: &str, config: ContainerConfig, host: HostConfig) -> CreateRequest {
     CreateRequest {
         name: (!name.is_empty()).then(|| name.to_owned()),
@@ -223,7 +224,7 @@ pub fn request(name: &str, config: ContainerConfig, host: HostConfig) -> CreateR
 }
 
 impl Node {
-    /// Opens a node with a folder that already contains an image.
+    /// Opens a node in a directory that already contains the test image.
     pub async fn open(dir: tempfile::TempDir) -> Node {
         let (path, cgroup) = (dir.path().to_owned(), cgroup_of(dir.path()));
         let opening = tokio::task::spawn_blocking(move || (open_images(&path), open_networks(&path)));
@@ -232,18 +233,18 @@ impl Node {
         Node { dir, cgroup, engine, images, networks }
     }
 
-    /// Closes everything, but keeps the folder.
+    /// Closes the engine and returns its directory.
     pub async fn close(self) -> tempfile::TempDir {
         self.engine.close().await;
         self.dir
     }
 
-    /// The node's folder.
+    /// Returns the node's directory.
     pub fn path(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Creates a container. Returns its id.
+    /// Creates a container and returns its ID.
     pub async fn create(&self, name: &str, config: ContainerConfig, host: HostConfig) -> String {
         let request = request(name, config, host);
         self.engine
@@ -255,7 +256,7 @@ impl Node {
             .into()
     }
 
-    /// Creates and starts a container. Returns its id.
+    /// Creates and starts a container and returns its ID.
     pub async fn run(&self, name: &str, config: ContainerConfig, host: HostConfig) -> String {
         let id = self.create(name, config, host).await;
         self.engine
@@ -266,7 +267,7 @@ impl Node {
         id
     }
 
-    /// Runs a script to its end. Returns exit code, standard output and standard error.
+    /// Runs a container to completion and returns its exit code, stdout and stderr.
     pub async fn output(&self, config: ContainerConfig, host: HostConfig) -> (i32, String, String) {
         let id = self.create("", config, host).await;
         let attach = AttachOptions { stdout: true, stderr: true, stream: true, ..AttachOptions::default() };
@@ -299,7 +300,7 @@ impl Node {
         (within(self.engine.processes.wait(&exec)).await.expect("exit code"), out, err)
     }
 
-    /// The whole log of a container.
+    /// Returns a container's complete log.
     pub async fn log(&self, id: &str) -> String {
         let options = LogOptions { stdout: true, stderr: true, ..LogOptions::default() };
         let mut lines = self.engine.processes.logs(id, options).await.expect("logs");
@@ -310,14 +311,14 @@ impl Node {
         text
     }
 
-    /// Waits for the end of a container that runs or has already ended.
+    /// Waits until a container is not running and returns its exit status.
     pub async fn ended(&self, id: &str) -> Exit {
         within(self.engine.containers.wait(id, WaitCondition::NotRunning).expect("wait").done())
             .await
             .expect("exit")
     }
 
-    /// Closes the engine without touching its containers, and opens another one with the same folders.
+    /// Restarts the engine while its containers keep running.
     pub async fn reopen(self) -> Node {
         let Node { dir, cgroup, engine, images, networks } = self;
         engine.close().await;
@@ -337,7 +338,7 @@ impl Node {
     }
 }
 
-/// Reads both streams to their end.
+/// Collects stdout and stderr until EOF.
 pub async fn collect(mut output: gantry_engine::ResultStream<gantry_engine::Frame>) -> (String, String) {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let read = async {
@@ -353,7 +354,7 @@ pub async fn collect(mut output: gantry_engine::ResultStream<gantry_engine::Fram
     (String::from_utf8_lossy(&out).into_owned(), String::from_utf8_lossy(&err).into_owned())
 }
 
-/// Fails if the work takes too long.
+/// Awaits `work`, panicking after 30 seconds.
 pub async fn within<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(30), work).await.expect("within 30 s")
 }
@@ -367,7 +368,7 @@ pub async fn until(what: &str, mut so: impl FnMut() -> bool) {
     }
 }
 
-/// The kind and message of an expected error.
+/// Returns the kind and full message of an expected error.
 pub fn refused<T: std::fmt::Debug>(result: Result<T, Error>) -> (gantry_engine::ErrorKind, String) {
     let error = result.expect_err("an error");
     (error.kind(), error.full_message())
