@@ -1,4 +1,5 @@
-//! Drives an image store by hand: `cargo run -p gantry-images --example images -- <folder> pull|push|load|save|list …`.
+//! A minimal CLI for an image store: `cargo run -p gantry-images --example images -- <directory>
+//! pull|push|load|save|list …`.
 
 use std::error::Error;
 use std::io::{BufReader, BufWriter, Write};
@@ -27,7 +28,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [dir, command, rest @ ..] = arguments.as_slice() else {
         return Err(
-            "usage: images <folder> pull NAME | push NAME | load FILE | save FILE NAME… | list".into()
+            "usage: images <directory> pull NAME | push NAME | load FILE | save FILE NAME… | list".into()
         );
     };
     let store = Store::open(dir)?;

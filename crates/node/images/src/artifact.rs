@@ -1,5 +1,5 @@
-//! An artifact: small documents that a registry keeps together, as it keeps the layers of an image. Published applications
-//! are artifacts, and so is what somebody says about an image.
+//! OCI artifacts: small documents stored in a registry as the layers of one manifest, such as published
+//! Compose applications.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,33 +12,37 @@ use crate::error::{Error, Result};
 use crate::oci::{Descriptor, Manifest, OCI_MANIFEST};
 use crate::upload::{EMPTY, EMPTY_TYPE, put_blob, written};
 
-/// All documents of an artifact may have so many bytes together.
+/// Maximum combined size of an artifact's documents in bytes.
 const MAX_TOTAL_SIZE: u64 = 16 << 20;
 
-/// Documents in their order.
+/// An OCI artifact held in memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Artifact {
-    /// What kind of artifact this is, as a media type.
+    /// The manifest's `artifactType`.
     pub kind: String,
-    /// Media type of the configuration for registries that know no artifacts. They do not get the kind.
+    /// Config media type for registries without artifact support. If set, `artifactType` is omitted.
     pub config: Option<String>,
-    /// The documents.
+    /// The documents, in layer order.
     pub documents: Vec<Document>,
 }
 
-/// A document of an artifact.
+/// One layer of an artifact.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Document {
-    /// Its media type.
+    /// Media type of the layer.
     pub media_type: String,
-    /// What is said about it.
+    /// Annotations on the layer descriptor.
     pub annotations: BTreeMap<String, String>,
-    /// Its content.
+    /// Raw content of the layer.
     pub content: Vec<u8>,
 }
 
 impl Artifact {
-    /// Stores the artifact under a name. Returns its digest.
+    /// Pushes the artifact to `reference` and returns its manifest digest.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the registry is unreachable, denies access, or rejects a blob or the manifest.
     pub async fn push(
         &self,
         reference: &Reference,
@@ -67,7 +71,12 @@ impl Artifact {
         Ok(Digest::from_content(&text))
     }
 
-    /// Reads an artifact from its registry, with its digest.
+    /// Pulls an artifact and returns it with its manifest digest.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the artifact cannot be fetched, violates the signature policy, has an invalid manifest or
+    /// exceeds 16 MiB.
     pub async fn pull(
         reference: &Reference,
         auth: Option<RegistryAuth>,
@@ -78,14 +87,15 @@ impl Artifact {
             |what: String| Error::Document { document: "manifest", image: reference.to_string(), what };
         let client = Client::open(&reference, Access::Pull, auth, registries).await?;
         let fetched = client.manifest(&reference.selector()).await?;
-        // An application says what runs, and with which rights. So it needs the signatures of an image of this name.
+        // An application defines workloads and their privileges, so it is subject to the same signature
+        // policy as an image.
         crate::pull::admit(&client, &reference, (&fetched, &fetched), registries).await?;
         let manifest: Manifest =
             crate::oci::read(&fetched.content).map_err(|error| wrong(error.to_string()))?;
         let mut left = MAX_TOTAL_SIZE;
         let mut documents = Vec::new();
         for layer in manifest.layers {
-            let too_large = || wrong(format!("its documents have more than {MAX_TOTAL_SIZE} bytes"));
+            let too_large = || wrong(format!("the artifact's documents exceed {MAX_TOTAL_SIZE} bytes"));
             left = left.checked_sub(layer.size).ok_or_else(too_large)?;
             documents.push(Document {
                 content: client.small_blob(&layer.digest, layer.size).await?,

@@ -1,8 +1,8 @@
-//! Statements about an image: how it was made, and which packages are in it.
+//! Image attestations: build provenance and SBOMs.
 //!
-//! The node keeps them without a subject, because an image has its name and the digest of its manifest only where it goes.
-//! There each becomes an in-toto statement: in a registry a referrer of the manifest, in an archive a layer of the
-//! manifest that BuildKit writes beside the image's own.
+//! Predicates are stored without a subject, because the image name and manifest digest depend on the
+//! destination. On export, each becomes an in-toto statement: a referrer of the manifest in a registry, or a
+//! layer of a BuildKit-style attestation manifest in an archive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,37 +20,38 @@ use crate::store::Store;
 
 const STATEMENT: &str = "https://in-toto.io/Statement/v1";
 const MEDIA_TYPE: &str = "application/vnd.in-toto+json";
-/// The annotation that tells the kind of a statement in a registry's list.
+/// Annotation that carries the predicate type in a referrers listing.
 const PREDICATE: &str = "in-toto.io/predicate-type";
-/// The largest that is kept. An image with ten thousand packages has some 4 MB.
+/// Maximum predicate size in bytes. An SBOM with 10,000 packages is about 4 MB.
 const MAX_PREDICATE: u64 = 64 * 1024 * 1024;
 
-/// Something that is stated about an image.
+/// An in-toto attestation without its subject.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Statement {
-    /// Its kind: in-toto's type of predicate.
+    /// The in-toto predicate type.
     pub kind: String,
-    /// What it says: in-toto's predicate.
+    /// The in-toto predicate.
     pub predicate: Value,
 }
 
-/// What a build states about its image.
+/// The attestations that a build produced for its image.
 #[derive(Clone, Debug, Default)]
 pub struct Statements {
-    /// One of each kind at most.
+    /// The attestations, at most one per predicate type.
     pub all: Vec<Statement>,
-    /// Whether somebody wants exactly these. Otherwise they only count for an image that has none.
+    /// Whether they were explicitly requested. If not, they are stored only if the image has no attestations
+    /// yet.
     pub are_asked: bool,
 }
 
-/// The manifest of an image's statements in an archive, and what it leads to.
+/// An archive's attestation manifest with all its blobs.
 pub(crate) struct AttestationManifest {
     pub entry: Descriptor,
     pub documents: Vec<Vec<u8>>,
 }
 
 impl Statement {
-    /// Whether it differs from an earlier one at most in the times of the build.
+    /// Returns whether the predicate equals `earlier`, ignoring build timestamps.
     fn repeats(&self, earlier: &Value) -> bool {
         let timeless = |predicate: &Value| {
             let mut predicate = predicate.clone();
@@ -60,7 +61,7 @@ impl Statement {
         timeless(&self.predicate) == timeless(earlier)
     }
 
-    /// The statement about an image that has these names and this manifest.
+    /// Builds the in-toto statement for the given subject names and manifest digest.
     fn about(&self, names: &[String], manifest: &Digest) -> Attachment {
         let subject = |name: &String| json!({"name": name, "digest": {"sha256": manifest.hex()}});
         let text = json!({
@@ -75,7 +76,7 @@ impl Statement {
 }
 
 impl Store {
-    /// Keeps what a build states about its image, as blobs. `None`: what is known already holds.
+    /// Stores a build's attestations as blobs. Returns `None` if the existing attestations should be kept.
     pub(crate) fn keep_statements(
         &self,
         image: &Digest,
@@ -92,7 +93,8 @@ impl Store {
                 earlier.filter(|blob| self.predicate(blob).is_ok_and(|known| statement.repeats(&known)));
             let text = statement.predicate.to_string();
             let blob = match repeated {
-                // The first one tells when the image was really made. A registry that has it gets no second one.
+                // Keep the original: it records the real build time, and reusing it avoids duplicates in
+                // registries.
                 Some(blob) => *blob,
                 None if new.are_asked => self.content.put(text.as_bytes())?,
                 None => self.content.put_unsynced(text.as_bytes())?,
@@ -104,25 +106,24 @@ impl Store {
 
     fn predicate(&self, blob: &Digest) -> Result<Value> {
         let text = self.content.read(blob, MAX_PREDICATE)?;
-        let invalid =
-            |error| Error::archive_because("read a statement about an image", "it is no JSON", error);
+        let invalid = |error| Error::archive_because("read an image attestation", "invalid JSON", error);
         serde_json::from_slice(&text).map_err(invalid)
     }
 
-    /// What is stated about an image.
+    /// Loads an image's attestations, skipping unreadable ones.
     fn statements(&self, record: &ImageRecord) -> Vec<Statement> {
         let read = |(kind, blob): (&String, &Digest)| match self.predicate(blob) {
             Ok(predicate) => Some(Statement { kind: kind.clone(), predicate }),
             Err(error) => {
                 let error = gantry_model::error::chain(&error);
-                tracing::warn!(error, kind, "a statement about an image is lost");
+                tracing::warn!(error, kind, "skipping an unreadable image attestation");
                 None
             }
         };
         record.statements.iter().flatten().filter_map(read).collect()
     }
 
-    /// Sends what is stated about an image whose manifest is in the repository of `name`.
+    /// Pushes the attestations of an image whose manifest is already in the repository of `name`.
     pub(crate) async fn push_statements(
         &self,
         client: &Client,
@@ -134,7 +135,7 @@ impl Store {
         if statements.is_empty() {
             return Ok(());
         }
-        // Without the tag: an image that is pushed under a second one gets no second set.
+        // Omit the tag so that pushing under a second tag does not duplicate the attestations.
         let subject = package_url(&name.repository(), &self.config_of(image)?.0.platform());
         for statement in &statements {
             let attachment = statement.about(std::slice::from_ref(&subject), &record.manifest.digest);
@@ -143,7 +144,7 @@ impl Store {
         Ok(())
     }
 
-    /// What is stated about an image, as an archive has it; `None` if that is nothing.
+    /// Builds an image's attestation manifest for an archive, or returns `None` if it has no attestations.
     pub(crate) fn attested(
         &self,
         image: &ImageId,
@@ -159,7 +160,7 @@ impl Store {
             names.iter().map(|name| package_url(&name.repository(), &platform)).collect();
         let mut subjects: Vec<String> = subjects.into_iter().collect();
         if subjects.is_empty() {
-            // in-toto's word for a subject that is known by its digest only.
+            // in-toto's placeholder for a subject identified only by its digest.
             subjects.push("_".to_owned());
         }
         let manifest = &record.manifest.digest;
@@ -167,7 +168,7 @@ impl Store {
     }
 }
 
-/// BuildKit's form: a manifest for no platform, whose layers are the statements.
+/// Builds a BuildKit-style attestation manifest, with platform `unknown/unknown` and one layer per statement.
 fn attested(subject: &Digest, statements: impl Iterator<Item = Attachment>) -> AttestationManifest {
     let (mut documents, mut layers) = (Vec::new(), Vec::new());
     for Attachment { media_type, annotations, content } in statements {
@@ -202,7 +203,7 @@ fn attested(subject: &Digest, statements: impl Iterator<Item = Attachment>) -> A
     }
 }
 
-/// The package URL of an image: `pkg:docker/debian@12?platform=linux%2Famd64`.
+/// Returns an image's package URL, such as `pkg:docker/debian@12?platform=linux%2Famd64`.
 pub fn package_url(name: &Reference, platform: &Platform) -> String {
     let path = match name.domain() {
         DEFAULT_DOMAIN => name.familiar_name(),

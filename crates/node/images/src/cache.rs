@@ -1,7 +1,7 @@
-//! Build caches outside this node: results of steps in a registry or in a folder, where builds of other nodes find them.
+//! Exports the build cache to a registry or directory for use by other nodes.
 //!
-//! A cache is an image without a program. Its layers are those that steps have made, and its configuration says which
-//! step made which one. So every registry takes it, and an image that has its own cache in it is nothing special.
+//! An exported cache is a non-runnable image: its layers are build step results, and its config maps steps to
+//! layers. Any registry therefore accepts it, and an inline cache uses the same format.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -25,16 +25,16 @@ use crate::progress::ProgressSink;
 use crate::store::Store;
 use crate::store::lease::Lease;
 
-/// A folder of blobs outside this node.
+/// A blob directory outside this node.
 pub trait BlobDir: Send + Sync {
-    /// Reads a blob. What comes may be anything: its digest is checked.
+    /// Opens a blob for reading. The content is untrusted; the caller verifies its digest.
     fn read<'a>(&'a self, blob: &'a Digest) -> BoxFuture<'a, io::Result<Box<dyn AsyncRead + Send + Unpin>>>;
 
-    /// Writes a blob of this size, unless the folder has it.
+    /// Writes a blob of `size` bytes unless it already exists.
     fn write<'a>(&'a self, blob: &'a Digest, size: u64, content: File) -> BoxFuture<'a, io::Result<()>>;
 }
 
-/// A cache that is ready to leave this node.
+/// A build cache that is ready for export.
 #[derive(Debug)]
 pub struct PackedCache {
     store: Arc<Store>,
@@ -44,12 +44,17 @@ pub struct PackedCache {
 }
 
 impl PackedCache {
-    /// Its manifest.
+    /// Returns the descriptor of the cache manifest.
     pub fn manifest(&self) -> &Descriptor {
         &self.record.manifest
     }
 
-    /// Pushes it to a registry under a name.
+    /// Pushes the cache to `reference`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a local blob is unreadable, or the registry is unreachable, denies access or rejects an
+    /// upload.
     pub async fn push(
         &self,
         reference: &Reference,
@@ -64,21 +69,25 @@ impl PackedCache {
         Ok(client.put_manifest(&reference.selector(), &self.manifest().media_type, &manifest).await?)
     }
 
-    /// Writes it into a folder.
+    /// Writes the cache's layers, config and manifest to `dir`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a local blob cannot be opened or cannot be written to `dir`.
     pub async fn write(&self, dir: &dyn BlobDir) -> Result<()> {
         let layers = self.record.layers.iter().map(|layer| &layer.blob);
         let config = Descriptor::new(OCI_CONFIG, self.config, self.record.config_size);
         for blob in layers.chain([&config, self.manifest()]) {
             let content = self.store.content.open_blob(&blob.digest)?;
             let written = dir.write(&blob.digest, blob.size, content).await;
-            written.map_err(Error::io("write to the folder of the cache", blob.digest.to_string()))?;
+            written.map_err(Error::io("write cache blob", blob.digest.to_string()))?;
         }
         Ok(())
     }
 }
 
 impl Store {
-    /// Which of these steps have made layers of an image.
+    /// Returns the steps among `keys` that produced one of `layers`, in layer order.
     pub fn steps_in(&self, layers: &[LayerRef], keys: &[Digest]) -> Vec<CachedStep> {
         let diff_ids: Vec<Digest> = layers.iter().map(|layer| layer.diff_id).collect();
         let places: BTreeMap<Digest, usize> =
@@ -93,8 +102,12 @@ impl Store {
         steps.into_values().collect()
     }
 
-    /// Packs the results of these steps as a cache. Steps that are forgotten meanwhile are left out. `outside` gives the
-    /// key that a step has in the cache. Blocks.
+    /// Packs the results of the steps `keys` for export, skipping any that have been pruned. `outside` maps a
+    /// local key to its key in the exported cache. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a layer cannot be compressed, or the config, manifest or catalog cannot be written.
     pub fn pack_cache(
         self: &Arc<Self>,
         keys: &[Digest],
@@ -103,7 +116,7 @@ impl Store {
     ) -> Result<PackedCache> {
         let lease = self.narrow_lease();
         lease.claim(keys.iter().copied());
-        // Only the folder or registry needs the documents.
+        // The config and manifest are not needed locally after the export.
         lease.collect_after();
         let (mut layers, mut steps, mut changes) = (Vec::new(), Vec::new(), Vec::new());
         let known = keys.iter().filter_map(|key| Some((*key, self.step(key)?)));
@@ -120,7 +133,7 @@ impl Store {
             }
             steps.push(CachedStep::new(outside(key), place, &record));
         }
-        // The next time they are packed already.
+        // Record the compressed blobs so that the next export can reuse them.
         self.catalog.change(|state| {
             let packed = changes.into_iter().filter_map(|(key, layer)| {
                 let mut record = state.steps.get(&key)?.clone();
@@ -158,7 +171,7 @@ impl Store {
 
 impl CachedStep {
     fn new(key: Digest, layer: usize, record: &StepRecord) -> CachedStep {
-        // Its title stays here, because that may have values of build arguments.
+        // The description is not exported because it may contain build argument values.
         CachedStep { key, layer, created: record.created }
     }
 }

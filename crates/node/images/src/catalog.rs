@@ -1,11 +1,11 @@
 //! The catalog records which images, names and layers exist, and which containers use them.
 //!
-//! It lives in memory and is written through to redb. A change is one list of puts and removals, and is made
-//! in one step. Files are made before their records and removed after them. So a recorded file can be relied
-//! on, and a file without a record is garbage.
+//! The state is kept in memory and written through to redb. Each change is an atomic batch of puts and
+//! removals. Files are created before their records and deleted after them, so a recorded file always exists
+//! and an unrecorded file is garbage.
 //!
-//! There are two kinds of changes. Most are durable before they are visible. But records of files that were made
-//! just now are [`unsynced`] at first, because the disk may need seconds for the files.
+//! Most changes are durable before they become visible. Records of newly written files start out
+//! [`unsynced`], because flushing those files can take seconds.
 
 mod disk;
 mod flusher;
@@ -35,44 +35,44 @@ use unsynced::{Document, is_container};
 
 use crate::content::ContentError;
 
-/// The one table: `kind/key` to a JSON document.
+/// The only table, mapping `kind/key` to a JSON document.
 const RECORDS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("records");
-/// Version of the documents. Greater versions belong to a newer Gantry and are not touched.
+/// Record format version. A catalog with a higher version is rejected and left unmodified.
 const FORMAT: u32 = 1;
 const FORMAT_KEY: &str = "format";
 
-/// A catalog that can't be read or written.
+/// An error reading or writing the catalog.
 #[derive(Debug, thiserror::Error)]
 pub enum CatalogError {
     /// The database failed.
-    #[error("{operation} the image catalog (images/catalog.redb)")]
+    #[error("failed to {operation} the image catalog (images/catalog.redb)")]
     Database {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// The cause.
+        /// The underlying redb error.
         #[source]
         source: Box<redb::Error>,
     },
-    /// A record does not parse.
-    #[error("image catalog: record {key} is damaged")]
+    /// A record could not be parsed or serialized.
+    #[error("image catalog: record {key} is corrupt")]
     Record {
-        /// Its key.
+        /// Key of the record.
         key: String,
-        /// The cause.
+        /// The underlying JSON error.
         #[source]
         source: serde_json::Error,
     },
-    /// Files did not reach the disk.
-    #[error("bring new images to the disk")]
+    /// Image files could not be flushed to disk.
+    #[error("failed to flush new images to disk")]
     Sync(#[from] ContentError),
-    /// The thread for loose records did not start.
-    #[error("start the thread that brings new images to the disk")]
+    /// The flusher thread could not be started.
+    #[error("failed to start the image flusher thread")]
     Thread(#[source] std::io::Error),
-    /// The journal of the catalog failed.
-    #[error("read or write the image catalog's journal (images/catalog.journal)")]
+    /// The journal could not be read or written.
+    #[error("failed to read or write the image catalog's journal (images/catalog.journal)")]
     Journal(#[source] std::io::Error),
-    /// Written by a newer version.
-    #[error("read the image catalog")]
+    /// The catalog was written by a newer version of Gantry.
+    #[error("failed to read the image catalog")]
     Newer(#[source] NewerFormatError),
 }
 
@@ -88,24 +88,24 @@ fn database<E: Into<redb::Error>>(operation: &'static str) -> impl FnOnce(E) -> 
     move |source| CatalogError::Database { operation, source: Box::new(source.into()) }
 }
 
-/// All that the catalog knows.
+/// The in-memory contents of the catalog.
 #[derive(Clone, Debug, Default)]
 pub struct State {
-    /// Images by id.
+    /// Images by ID.
     pub images: BTreeMap<Digest, ImageRecord>,
-    /// Names with a tag.
+    /// The default image of each `name:tag` reference.
     pub tags: BTreeMap<Reference, ImageId>,
-    /// Names with a digest.
+    /// The default image of each `name@digest` reference.
     pub pins: BTreeMap<Reference, PinRecord>,
-    /// The images for other platforms that names lead to, besides those above.
+    /// Additional platform variants of each reference, excluding its default image.
     pub others: BTreeMap<Reference, Vec<ImageId>>,
-    /// Unpacked layers by chain id.
+    /// Unpacked layers by chain ID.
     pub layers: BTreeMap<Digest, LayerRecord>,
     /// Root file systems by container.
     pub containers: BTreeMap<String, ContainerRecord>,
-    /// Results of builds' steps, by the steps' keys.
+    /// Build step results by cache key.
     pub steps: BTreeMap<Digest, StepRecord>,
-    /// Repositories that are known to have a blob, for mounts across repositories.
+    /// Remote repositories known to contain each blob, for cross-repository mounts.
     pub sources: BTreeMap<Digest, Vec<String>>,
 }
 
@@ -114,33 +114,33 @@ pub struct State {
 pub enum Change {
     /// Stores or replaces an image.
     PutImage(Digest, Box<ImageRecord>),
-    /// Forgets an image.
+    /// Removes an image record.
     RemoveImage(Digest),
-    /// Puts a name with a tag on an image.
+    /// Points a tag at an image.
     PutTag(Reference, ImageId),
-    /// Takes a name away.
+    /// Removes a tag.
     RemoveTag(Reference),
-    /// Puts a name with a digest on an image.
+    /// Points a digest reference at an image.
     PutPin(Reference, PinRecord),
-    /// Takes a name away.
+    /// Removes a digest reference.
     RemovePin(Reference),
-    /// Says which images for other platforms a name leads to. None: forgets it.
+    /// Sets a reference's additional platform variants. An empty list removes the record.
     PutOthers(Reference, Vec<ImageId>),
     /// Records an unpacked layer.
     PutLayer(Digest, LayerRecord),
-    /// Forgets an unpacked layer.
+    /// Removes an unpacked layer's record.
     RemoveLayer(Digest),
     /// Records a container's root file system.
     PutContainer(String, ContainerRecord),
-    /// Forgets it.
+    /// Removes a container's record.
     RemoveContainer(String),
-    /// Records the result of a step.
+    /// Records a build step's result.
     PutStep(Digest, StepRecord),
-    /// Forgets it.
+    /// Removes a build step's result.
     RemoveStep(Digest),
-    /// Records where a blob is.
+    /// Records the remote repositories that contain a blob.
     PutSource(Digest, Vec<String>),
-    /// Forgets where a blob is.
+    /// Removes a blob's list of remote repositories.
     RemoveSource(Digest),
 }
 
@@ -158,7 +158,7 @@ impl Change {
         }
     }
 
-    /// The document to store; `None` removes the record.
+    /// Serializes the record to store, or returns `None` for a removal.
     fn document(&self) -> serde_json::Result<Option<Vec<u8>>> {
         match self {
             Change::PutImage(_, record) => serde_json::to_vec(record).map(Some),
@@ -195,22 +195,27 @@ impl Change {
     }
 }
 
-/// Loose records become durable in the background at once.
+/// Flush delay that starts a background flush right away.
 pub(crate) const FLUSH_IMMEDIATELY: Duration = Duration::ZERO;
-/// Loose records become durable together with many others.
+/// Flush delay that lets many unsynced records share one flush.
 pub(crate) const FLUSH_DELAY: Duration = Duration::from_secs(1);
 
 /// The catalog of one store.
 #[derive(Debug)]
 pub struct Catalog {
-    /// It ends before the disk is closed.
+    /// Declared first so that it is dropped before `disk`.
     flusher: Flusher,
     disk: Arc<Disk>,
     state: RwLock<State>,
 }
 
 impl Catalog {
-    /// Opens or creates the catalog in this file.
+    /// Opens or creates the catalog at `path`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database or journal cannot be opened or replayed, the format is too new, or the flusher
+    /// thread cannot be started.
     pub fn open(path: &Path) -> Result<Catalog> {
         let disk = Arc::new(Disk::open(path)?);
         let state = RwLock::new(load(&disk.database)?);
@@ -219,15 +224,20 @@ impl Catalog {
         Ok(Catalog { flusher, disk, state })
     }
 
-    /// What the catalog says now.
+    /// Locks the current state for reading.
     pub fn read(&self) -> RwLockReadGuard<'_, State> {
-        // A panic during the lock can't leave the state half changed: changes are applied after every step
-        // that can fail.
+        // A panic cannot leave the state inconsistent: changes are applied only after all fallible steps.
         self.state.read()
     }
 
-    /// Makes the changes that `decide` derives from the state, durably and in one step. But no change overtakes a loose one: as long as
-    /// there are such, changes of images are loose, too.
+    /// Atomically and durably applies the changes that `decide` computes from the current state.
+    ///
+    /// To preserve ordering, a change that may depend on unsynced records is also unsynced, and triggers a
+    /// background flush.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error from `decide`, or a [`CatalogError`] if the records cannot be written.
     pub fn change<T, E: From<CatalogError>>(
         &self,
         decide: impl FnOnce(&State) -> std::result::Result<(Vec<Change>, T), E>,
@@ -243,7 +253,12 @@ impl Catalog {
         })
     }
 
-    /// The same for records that may be loose for some time.
+    /// Applies changes like [`Catalog::change`], but flushes them in the background after at most `within`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error from `decide`, or a [`CatalogError`] if neither the journal nor the database can be
+    /// written.
     pub fn change_unsynced<T, E: From<CatalogError>>(
         &self,
         within: Duration,
@@ -282,7 +297,7 @@ impl Catalog {
         Ok(result)
     }
 
-    /// Whether a crash of the machine would lose this image or one of its layers.
+    /// Returns whether a host crash would lose this image or one of its layers.
     pub fn is_unsynced(&self, image: &ImageId, chain: &[Digest]) -> bool {
         let loose = &self.disk.unsynced;
         !loose.is_empty()
@@ -290,7 +305,8 @@ impl Catalog {
                 || chain.iter().any(|layer| loose.has(&layer_key(layer))))
     }
 
-    /// Whether that holds for an image that was made of this container, as far as parents tell.
+    /// Returns whether an unsynced image may have been committed from this container, judging by its parent
+    /// image.
     pub fn has_unsynced_child(&self, container: &str) -> bool {
         let loose = &self.disk.unsynced;
         if loose.is_empty() {
@@ -302,23 +318,27 @@ impl Catalog {
         state.images.iter().any(|(id, record)| is_child(record) && loose.has(&image_key(id)))
     }
 
-    /// Whether all images, names and layers are durable.
+    /// Returns whether all images, names and layers are durable.
     pub fn has_synced_images(&self) -> bool {
         !self.disk.unsynced.has_images()
     }
 
-    /// Makes everything durable, and waits for that.
+    /// Blocks until all unsynced records and their files are durable.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the files cannot be synced, or the database or journal cannot be written.
     pub fn flush(&self) -> Result<()> {
         self.disk.flush()
     }
 
-    /// Makes everything durable in the background at once.
+    /// Starts a background flush immediately.
     pub fn flush_soon(&self) {
         self.flusher.schedule(FLUSH_IMMEDIATELY);
     }
 }
 
-/// Gives a new database its format. One of a newer program is refused.
+/// Writes the format version to a new database, or rejects an existing one that is too new.
 fn prepare(db: &Database) -> Result<()> {
     db.write(|transaction| {
         let mut table = transaction.open_table(RECORDS).map_err(database("open"))?;
@@ -356,7 +376,7 @@ fn load(db: &Database) -> Result<State> {
             let (key, value) = record.map_err(database("read"))?;
             // One damaged record must not make the other images unusable.
             if let Err(error) = load_record(&mut state, key.value(), value.value()) {
-                tracing::error!(%error, "a record of the image catalog is left out");
+                tracing::error!(%error, "skipping a corrupt image catalog record");
             }
         }
         Ok(state)
@@ -393,7 +413,7 @@ fn load_record(state: &mut State, key: &str, value: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// Records that a repository has these blobs.
+/// Returns the changes that record `repository` as a source of `blobs`.
 pub(crate) fn source_changes(state: &State, blobs: &[Digest], repository: &str) -> Vec<Change> {
     let mut changes = Vec::new();
     for blob in blobs {
@@ -414,7 +434,7 @@ mod tests {
     use crate::oci::Descriptor;
     use jiff::Timestamp;
 
-    /// One record of each kind.
+    /// Returns one record of each kind.
     fn records() -> Vec<Change> {
         let digest = |text: &str| Digest::from_content(text.as_bytes());
         let image = ImageId::new(digest("config"));

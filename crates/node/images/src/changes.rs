@@ -1,4 +1,4 @@
-//! The changes of a container against its image: the upper folder, compared with the layers below.
+//! Computes a container's file system changes by comparing its upper directory with the image layers.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ffi::OsStr;
@@ -17,25 +17,25 @@ use crate::unpack::{Whiteouts, is_overlay_whiteout, opaque_mark};
 /// How a path differs from the image; the numbers are those of Docker's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
-    /// It is in both, and differs (`C`).
+    /// The path was modified (`C`).
     Modified = 0,
-    /// It is new (`A`).
+    /// The path was added (`A`).
     Added = 1,
-    /// It is gone (`D`).
+    /// The path was deleted (`D`).
     Deleted = 2,
 }
 
-/// One difference.
+/// A path that differs from the image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PathChange {
-    /// The path in the container, from `/`.
+    /// Absolute path in the container.
     pub path: PathBuf,
-    /// What happened to it.
+    /// How the path changed.
     pub kind: ChangeKind,
 }
 
 fn packing(error: PackError) -> Error {
-    Error::archive_because("read the container's files", "file system refused", error)
+    Error::archive_because("read the container's files", "file system error", error)
 }
 
 fn opening(error: RootError) -> Error {
@@ -43,7 +43,11 @@ fn opening(error: RootError) -> Error {
 }
 
 impl Store {
-    /// What the container changed (`docker diff`), sorted by path. Blocks.
+    /// Returns the container's changes (`docker diff`), sorted by path. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container has no root file system or its directories cannot be read.
     pub fn changes(&self, container: &str) -> Result<Vec<PathChange>> {
         let rootfs = self.rootfs(container)?;
         let upper = Root::open(&rootfs.upper).map_err(opening)?;
@@ -51,7 +55,8 @@ impl Store {
         let lowers: Vec<Root> = lowers.collect::<std::result::Result<_, _>>().map_err(opening)?;
         let mut changes: BTreeMap<PathBuf, ChangeKind> = BTreeMap::new();
         let mut untouched: HashSet<PathBuf> = HashSet::new();
-        // Folders that were removed and made again, with all that is in them. They hide what the image has there.
+        // Opaque (deleted and re-created) directories and their subdirectories, which hide the image's
+        // content.
         let mut remade: HashSet<PathBuf> = HashSet::new();
         for found in walk(&upper).map_err(packing)? {
             if found.kind() == FileType::Directory
@@ -68,8 +73,8 @@ impl Store {
                 _ if is_overlay_whiteout(&found.stat) => ChangeKind::Deleted,
                 None => ChangeKind::Added,
                 Some(below) if is_same(&below, &found.stat) => {
-                    // A folder was copied up only because of its content, and a file because of another name. A
-                    // folder is shown only if something in it is.
+                    // Copied up but unchanged: a parent directory or a hard-linked file. Report a directory
+                    // only if its content changed.
                     changes.remove(&found.path);
                     untouched.insert(found.path);
                     continue;
@@ -87,18 +92,22 @@ impl Store {
         Ok(changes.into_iter().map(absolute).collect())
     }
 
-    /// Writes the container's changes as a layer: a plain tar with whiteouts. Blocks.
+    /// Writes the container's changes as an uncompressed layer tar with whiteouts. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container has no root file system, its files cannot be read, or writing to `out` fails.
     pub fn diff_tar(&self, container: &str, out: &mut dyn Write) -> Result<()> {
         let upper = Root::open(self.rootfs(container)?.upper).map_err(opening)?;
         pack(&upper, out, Whiteouts::Overlay).map_err(packing)
     }
 }
 
-/// What a folder of the image contains.
+/// Lists a directory in the merged view of the image layers.
 fn children(lowers: &[Root], dir: &Path) -> Result<BTreeSet<PathBuf>> {
     let mut all = BTreeSet::new();
     for lower in lowers {
-        // Not every layer has it.
+        // The directory need not exist in every layer.
         let Ok(fd) = lower.open_dir(dir) else { continue };
         let names = list_dir(fd.as_fd()).map_err(Error::io("list", dir))?;
         all.extend(names.into_iter().map(|name| dir.join(name)));
@@ -113,8 +122,7 @@ fn is_same(below: &Stat, above: &Stat) -> bool {
     face(below) == face(above) && (is_dir || below.st_size == above.st_size)
 }
 
-/// The topmost object at `path` in the image's layers, without the container's own, and the layer that has
-/// it.
+/// Finds `path` in the merged view of `lowers` and returns the layer that provides it and its metadata.
 pub fn look_up<'a>(lowers: &'a [Root], path: &Path) -> Option<(&'a Root, Stat)> {
     for lower in lowers {
         match look_up_in(lower, path) {
@@ -128,9 +136,9 @@ pub fn look_up<'a>(lowers: &'a [Root], path: &Path) -> Option<(&'a Root, Stat)> 
 
 enum LayerLookup {
     Object(Box<Stat>),
-    /// This layer says that the path does not exist, whatever is below.
+    /// This layer hides the path in all lower layers.
     Hidden,
-    /// This layer says nothing.
+    /// This layer neither contains nor hides the path.
     Nothing,
 }
 
@@ -155,13 +163,18 @@ fn look_up_in(lower: &Root, path: &Path) -> LayerLookup {
     LayerLookup::Nothing
 }
 
-/// Whether a folder of a layer hides the content that the layers below have in it.
+/// Returns whether a layer's directory is opaque, hiding the content of lower layers.
 pub(crate) fn is_opaque(layer: &Root, path: &Path) -> bool {
     let mark = layer.get_xattr(path, Links::Keep, OsStr::new(opaque_mark()));
     mark.ok().flatten().as_deref() == Some(b"y")
 }
 
-/// Bytes of all files in a tree; a file with several names counts once.
+/// Returns the total size of the regular files under `path` in bytes, counting hard links once. A missing
+/// directory has size 0.
+///
+/// # Errors
+///
+/// Fails if the directory cannot be opened or traversed.
 pub fn tree_size(path: &Path) -> Result<u64> {
     let root = match Root::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),

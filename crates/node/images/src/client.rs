@@ -1,8 +1,7 @@
-//! A client of one repository at one registry, by the OCI distribution specification.
+//! An OCI distribution client for one repository.
 //!
-//! It answers authentication challenges, follows redirects of downloads, and repeats requests that the
-//! network broke, with growing pauses. Credentials go to the registry and to the token server that it names,
-//! and never along with a redirect.
+//! It handles authentication challenges, follows download redirects and retries transient failures with
+//! backoff. Credentials are sent only to the registry and its token server, never to another redirect target.
 
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
@@ -45,14 +44,14 @@ pub use search::{SearchResult, search};
 use challenge::Challenge;
 use token::{Authorizer, ChallengeOutcome};
 
-/// The most tags of one repository that are listed.
+/// Maximum number of tags listed per repository.
 const MAX_TAGS: usize = 100_000;
-/// How often a request is repeated after the first time.
+/// Maximum number of retries after the first attempt.
 pub(crate) const MAX_RETRIES: u32 = 5;
 
 type Result<T> = std::result::Result<T, ClientError>;
 
-/// A manifest as the registry has it.
+/// A raw manifest fetched from a registry.
 #[derive(Clone, Debug)]
 pub(crate) struct FetchedManifest {
     pub media_type: String,
@@ -73,7 +72,7 @@ pub(crate) enum Access {
 pub(crate) struct Client {
     transport: Transport,
     authorizer: Authorizer,
-    /// `scheme://host[:port]`.
+    /// Base URL of the registry: `scheme://host[:port]`.
     base: String,
     security: Security,
     reference: Reference,
@@ -88,7 +87,7 @@ struct Request<'a> {
 }
 
 impl Client {
-    /// A client of the reference's own registry.
+    /// Creates a client for the registry named in `reference`.
     pub fn open<'a>(
         reference: &'a Reference,
         access: Access,
@@ -101,7 +100,8 @@ impl Client {
         })
     }
 
-    /// A client of a mirror. It gets no credentials, because they are for the registry behind the mirror.
+    /// Creates a client for a mirror. It is anonymous because the credentials belong to the upstream
+    /// registry.
     pub async fn at_mirror(
         mirror: Endpoint,
         reference: &Reference,
@@ -110,7 +110,7 @@ impl Client {
         Client::at(mirror, reference, Access::Pull, None, registries).await
     }
 
-    /// Whether it asks a mirror, and not the registry of its name.
+    /// Returns whether this client talks to a mirror.
     pub fn is_of_mirror(&self) -> bool {
         let host = self.base.split_once("://").map(|(_, host)| host);
         self.registries
@@ -141,7 +141,7 @@ impl Client {
         Ok(Client { transport, authorizer, base, security, reference, registries })
     }
 
-    /// Also asks for read access to another repository, from which blobs may be mounted.
+    /// Requests pull access to another repository as a source for blob mounts.
     pub fn add_source(&self, repository: &str) {
         self.authorizer.add_scope(format!("repository:{repository}:pull"));
     }
@@ -154,13 +154,13 @@ impl Client {
         self.reference.familiar_name()
     }
 
-    /// Whether an address is at the registry itself, not at a storage that it names.
+    /// Returns whether `url` has the same origin as the registry.
     fn is_own(&self, url: &str) -> bool {
         origin(url).is_some_and(|found| Some(found) == origin(&self.base))
     }
 
-    /// Sends a request, and answers one challenge. Does not follow redirects. Servers other than the registry
-    /// see no credentials and can't ask for any.
+    /// Sends a request and handles one authentication challenge, without following redirects. Other origins
+    /// never receive credentials.
     async fn once(&self, request: &Request<'_>) -> Result<HttpResponse> {
         if !self.is_own(&request.url) {
             return self.send(request, None).await;
@@ -196,7 +196,7 @@ impl Client {
         ClientError::Denied { access: self.authorizer.access(), repository: self.repository(), message }
     }
 
-    /// Sends a request, and turns answers other than success into errors. Repeats transient failures.
+    /// Sends a request, retrying transient failures and converting error statuses into errors.
     fn call<'a>(&'a self, request: Request<'a>) -> BoxFuture<'a, Result<HttpResponse>> {
         Box::pin(async move {
             let mut attempt = 0;
@@ -208,7 +208,7 @@ impl Client {
                 };
                 match result {
                     Err(error) if attempt < error.retries() => {
-                        tracing::debug!(%error, attempt, "registry request is repeated");
+                        tracing::debug!(%error, attempt, "retrying a registry request");
                         backoff(&error, attempt).await;
                         attempt += 1;
                     }
@@ -221,14 +221,14 @@ impl Client {
     async fn response_error(&self, request: &Request<'_>, answer: HttpResponse) -> ClientError {
         let (status, retry_after) = (answer.status(), retry_after(answer.headers()));
         let message = error_message(answer, &self.transport).await;
-        // Answers to HEAD have no body with an explanation.
+        // HEAD responses have no body with an error message.
         let mut message = message.unwrap_or_else(|| match status {
             StatusCode::UNAUTHORIZED => "unauthorized: authentication required".to_owned(),
             StatusCode::FORBIDDEN => "denied: requested access to the resource is denied".to_owned(),
-            _ => "it gave no reason".to_owned(),
+            _ => "no reason given".to_owned(),
         });
         if let Some(wait) = retry_after {
-            message.push_str(&format!(" (it wants to be asked again in {} s)", wait.as_secs()));
+            message.push_str(&format!(" (retry after {} s)", wait.as_secs()));
         }
         match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => self.denied(message),
@@ -265,7 +265,7 @@ impl Client {
         Ok(FetchedManifest { media_type, digest, content })
     }
 
-    /// All tags of the repository, in the registry's order.
+    /// Lists all tags in the order that the registry returns them.
     pub async fn tags(&self) -> Result<Vec<String>> {
         let mut tags = Vec::new();
         let mut url = self.url("tags/list?n=1000");
@@ -280,27 +280,28 @@ impl Client {
             let content = read_limited(answer, MAX_MANIFEST, &url, &self.transport).await?;
             let wrong = |what: String| ClientError::Protocol { url: shown(&url), what };
             let page: TagList = serde_json::from_slice(&content)
-                .map_err(|error| wrong(format!("the list of tags is not valid: {error}")))?;
-            // Pages without tags that lead to further pages could go on for ever.
+                .map_err(|error| wrong(format!("invalid tag list: {error}")))?;
+            // Empty pages that link to further pages could loop forever.
             let empty = page.tags.is_empty();
             tags.extend(page.tags);
             match next {
                 Some(next) if !empty && tags.len() < MAX_TAGS => url = next,
                 Some(_) => {
-                    return Err(wrong(format!("the list of tags has no end, or more than {MAX_TAGS}")));
+                    return Err(wrong(format!("the tag list does not terminate or exceeds {MAX_TAGS} tags")));
                 }
                 None => return Ok(tags),
             }
         }
     }
 
-    /// The pages of the list of what refers to a manifest, as they are; `None` if the registry keeps no such lists.
+    /// Returns the raw pages of the referrers index for `subject`, or `None` if the registry lacks the
+    /// referrers API.
     pub async fn referrers(&self, subject: &Digest) -> Result<Option<Vec<Vec<u8>>>> {
         const MAX_PAGES: usize = 10;
         let (mut pages, mut next) = (Vec::new(), Some(self.url(&format!("referrers/{subject}"))));
         while let Some(url) = next.filter(|_| pages.len() < MAX_PAGES) {
             let answer = match self.follow(&url, HeaderMap::new()).await {
-                // The specification wants 404, and older registries say all sorts of things.
+                // The specification requires 404, but older registries return various errors.
                 Err(error) if pages.is_empty() && !error.is_transient() => return Ok(None),
                 answer => answer?,
             };
@@ -310,19 +311,19 @@ impl Client {
         Ok(Some(pages))
     }
 
-    /// The address of the next page, which must be at the registry itself.
+    /// Resolves the URL of the next page, which must have the registry's origin.
     fn page(&self, next: &str, base: &str) -> Result<String> {
         let url = self.absolute(next, base)?;
         match self.is_own(&url) {
             true => Ok(url),
             false => Err(ClientError::Protocol {
                 url: shown(base),
-                what: "the next page of the list is at another host".to_owned(),
+                what: "the pagination link points to another host".to_owned(),
             }),
         }
     }
 
-    /// A read that follows redirects and repeats transient failures.
+    /// Sends a GET request, following redirects and retrying transient failures.
     async fn follow(&self, url: &str, headers: HeaderMap) -> Result<HttpResponse> {
         let mut url = url.to_owned();
         for _ in 0..MAX_REDIRECTS {
@@ -337,7 +338,8 @@ impl Client {
         Err(ClientError::Protocol { url: shown(&url), what: "too many redirects".to_owned() })
     }
 
-    /// Asks for a blob from `offset` on. The answer's body starts there, or at 0 if the second value says so.
+    /// Requests a blob from `offset`. Returns the response and the offset at which its body starts, which is
+    /// 0 if the server ignored the range.
     pub async fn blob(&self, digest: &Digest, offset: u64) -> Result<(HttpResponse, u64)> {
         let mut url = self.url(&format!("blobs/{digest}"));
         for _ in 0..MAX_REDIRECTS {
@@ -353,7 +355,7 @@ impl Client {
                     return Ok((answer, offset));
                 }
                 StatusCode::RANGE_NOT_SATISFIABLE if offset > 0 => {
-                    let what = "the blob is shorter than what was downloaded already".to_owned();
+                    let what = "the blob is shorter than the data already downloaded".to_owned();
                     return Err(ClientError::Protocol { url: shown(&url), what });
                 }
                 StatusCode::NOT_FOUND => {
@@ -366,8 +368,8 @@ impl Client {
         Err(ClientError::Protocol { url: shown(&url), what: "too many redirects".to_owned() })
     }
 
-    /// As [`Client::blob`], for a layer whose manifest also names other addresses. The registry is asked
-    /// first. The other servers see no credentials, and the content is verified as always.
+    /// Requests a layer like [`Client::blob`], falling back to the descriptor's external URLs. Those servers
+    /// receive no credentials, and their content is verified as usual.
     pub async fn layer(&self, layer: &Descriptor, offset: u64) -> Result<(HttpResponse, u64)> {
         let mut refused = match self.blob(&layer.digest, offset).await {
             Err(error) if !layer.urls.is_empty() && !error.is_transient() => error,
@@ -409,17 +411,17 @@ impl Client {
         }
     }
 
-    /// How many bytes a layer has, according to its server.
+    /// Returns a layer's size in bytes from the server's `Content-Length`.
     pub async fn blob_size(&self, layer: &Descriptor) -> Result<u64> {
         let (answer, _) = self.layer(layer, 0).await?;
         let length = answer.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
         length.ok_or_else(|| ClientError::Protocol {
             url: self.url(&format!("blobs/{}", layer.digest)),
-            what: "neither the manifest nor the registry says how large the blob is".to_owned(),
+            what: "neither the manifest nor the registry specifies the blob's size".to_owned(),
         })
     }
 
-    /// Whether the repository has the blob.
+    /// Returns whether the repository contains the blob.
     pub async fn has_blob(&self, digest: &Digest) -> Result<bool> {
         let url = self.url(&format!("blobs/{digest}"));
         let request = Request { method: Method::HEAD, url, headers: HeaderMap::new(), body: &Upload::Empty };
@@ -430,8 +432,7 @@ impl Client {
         }
     }
 
-    /// Starts an upload, or mounts the blob from another repository of the registry. `None` means that the
-    /// blob is there now.
+    /// Starts an upload and returns its URL, or `None` if the blob was mounted from the repository `source`.
     pub async fn start_upload(&self, digest: &Digest, source: Option<&str>) -> Result<Option<String>> {
         let mut url = self.url("blobs/uploads/");
         if let Some(source) = source {
@@ -446,12 +447,12 @@ impl Client {
             StatusCode::ACCEPTED => self.location(&answer, &url).map(Some),
             status => Err(ClientError::Protocol {
                 url: shown(&url),
-                what: format!("{status} instead of 201 or 202"),
+                what: format!("expected status 201 or 202, got {status}"),
             }),
         }
     }
 
-    /// Sends a whole blob to the address that [`Client::start_upload`] gave.
+    /// Uploads a whole blob to the URL returned by [`Client::start_upload`].
     pub async fn upload(&self, location: &str, digest: &Digest, body: &Upload) -> Result<()> {
         let separator = if location.contains('?') { '&' } else { '?' };
         let url = format!("{location}{separator}digest={digest}");
@@ -471,7 +472,7 @@ impl Client {
         self.put_referrer(selector, media_type, content).await.map(drop)
     }
 
-    /// The same for a manifest with a subject. Tells whether the registry itself keeps the list of those.
+    /// Stores a manifest that has a subject. Returns whether the registry supports the referrers API.
     pub async fn put_referrer(&self, selector: &str, media_type: &str, content: &[u8]) -> Result<bool> {
         let body = Upload::Bytes(Bytes::copy_from_slice(content));
         let mut headers = HeaderMap::new();
@@ -482,7 +483,7 @@ impl Client {
         Ok(answer.headers().contains_key("oci-subject"))
     }
 
-    /// The address in a `Location` header, which may be relative.
+    /// Resolves the response's `Location` header against `base`.
     fn location(&self, answer: &HttpResponse, base: &str) -> Result<String> {
         let wrong = |what: &str| ClientError::Protocol { url: shown(base), what: what.to_owned() };
         let value = answer.headers().get(LOCATION).ok_or_else(|| wrong("no Location header"))?;
@@ -490,17 +491,18 @@ impl Client {
         self.absolute(text, base)
     }
 
-    /// An address that an answer to a request at `base` named.
+    /// Resolves a server-provided URL against `base`, rejecting unsafe plain HTTP targets.
     fn absolute(&self, text: &str, base: &str) -> Result<String> {
         let url = resolve_url(text, base)?;
         if self.security == Security::Verified && url.starts_with("http://") {
             let what = "redirect from https to http".to_owned();
             return Err(ClientError::Protocol { url: shown(base), what });
         }
-        // Any tenant can publish a port there, and would lead the daemon to what only the host reaches.
+        // Prevent SSRF: any tenant can publish a loopback port and redirect the daemon to services that only
+        // the host can reach.
         let is_local = origin(&self.base).is_some_and(|(_, host, _)| is_loopback(&host));
         if self.has_tenants() && is_local && url.starts_with("http://") && !self.is_own(&url) {
-            let what = "a registry on loopback leads to another server without TLS, which a node with users or scoped sockets refuses";
+            let what = "a registry on loopback redirects to another server without TLS, which is not allowed on a node with users or scoped sockets";
             return Err(ClientError::Protocol { url: shown(base), what: what.to_owned() });
         }
         Ok(url)
@@ -518,14 +520,14 @@ struct TagList {
     tags: Vec<String>,
 }
 
-/// The address in `Link: <…>; rel="next"` (RFC 8288).
+/// Extracts the URL from `Link: <…>; rel="next"` (RFC 8288).
 fn next_page(headers: &HeaderMap) -> Option<String> {
     let text = headers.get(LINK)?.to_str().ok()?;
     let (address, parameters) = text.trim().strip_prefix('<')?.split_once('>')?;
     parameters.replace('"', "").contains("rel=next").then(|| address.to_owned())
 }
 
-/// Scheme, host and port of an address. They decide who sees credentials.
+/// Returns a URL's origin (TLS, host, port), which determines whether it receives credentials.
 fn origin(url: &str) -> Option<(bool, String, u16)> {
     let uri: Uri = url.parse().ok()?;
     let tls = uri.scheme_str()? == "https";
@@ -539,13 +541,11 @@ fn is_fine(status: StatusCode) -> bool {
 }
 
 fn header(text: &str) -> HeaderValue {
-    // Only our own texts and validated references come here. Anything that is not a valid header value is
-    // left out.
+    // Callers pass only internal strings and validated references. An invalid value becomes empty.
     HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
-/// How long to wait before repetition number `attempt`: 0.1 s, 0.2 s, … at most 5 s, with jitter. The
-/// registry may ask for more.
+/// Sleeps with exponential backoff (0.1 s to 5 s, plus jitter), or for `Retry-After` if that is longer.
 pub(crate) async fn backoff(error: &ClientError, attempt: u32) {
     let mut byte = [0u8; 1];
     // Without entropy there is no jitter. That matters only when many clients fail at the same time.
@@ -555,7 +555,7 @@ pub(crate) async fn backoff(error: &ClientError, attempt: u32) {
     tokio::time::sleep(wait + base * u32::from(byte[0]) / 512).await;
 }
 
-/// How long a registry asks clients to wait (RFC 9110, 10.2.3). Registries give seconds; a date is ignored.
+/// Parses `Retry-After` (RFC 9110, section 10.2.3). Registries send seconds; the date form is ignored.
 fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let seconds = headers.get(RETRY_AFTER)?.to_str().ok()?.trim().parse().ok()?;
     Some(Duration::from_secs(seconds))
@@ -585,8 +585,7 @@ async fn read_limited(answer: HttpResponse, limit: u64, url: &str, transport: &T
     Ok(content)
 }
 
-/// The registry's own explanation: the first error of the specification's JSON, as `code: message`, or the
-/// equivalent of a token server.
+/// Extracts the error message from a registry response (as `code: message`) or a token server response.
 async fn error_message(answer: HttpResponse, transport: &Transport) -> Option<String> {
     let body = read_limited(answer, 64 * 1024, "", transport).await.ok()?;
     let document: serde_json::Value = serde_json::from_slice(&body).ok()?;
@@ -605,8 +604,7 @@ async fn error_message(answer: HttpResponse, transport: &Transport) -> Option<St
     Some(text.chars().filter(|c| !c.is_control()).take(500).collect())
 }
 
-/// Each client has its own TLS configuration and connections. This only asserts that the type can cross
-/// threads.
+/// Compile-time check that a client can be shared between threads.
 const _: fn() = || {
     fn assert_shared<T: Send + Sync>() {}
     assert_shared::<Arc<Client>>();

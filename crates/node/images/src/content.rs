@@ -1,8 +1,8 @@
-//! Content is bytes under their own digest: a blob is complete, verified and durable, or it does not exist.
+//! Content-addressed blob storage. A blob is either complete, verified and durable, or absent.
 //!
-//! A blob is written to a temporary file, hashed on the way, synced, and then renamed to its digest. The
-//! rename is the commit. If the process dies before it, a temporary file is left, which the next open
-//! removes. If it dies afterwards, the whole blob is there.
+//! A blob is hashed while it is written to a temporary file, then synced and renamed to its digest. The
+//! rename is the commit point: a crash before it leaves only a temporary file, which is removed when the
+//! store is next opened.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -14,46 +14,46 @@ use gantry_model::digest::Digest;
 
 use crate::hasher::Hasher;
 
-/// Content that could not be read or written.
+/// An error reading or writing a blob.
 #[derive(Debug, thiserror::Error)]
 pub enum ContentError {
-    /// There is no blob of this digest.
+    /// No blob with this digest exists.
     #[error("blob {0} not found")]
     Missing(Digest),
-    /// The bytes do not have the promised digest.
+    /// The content does not have the expected digest.
     #[error("content does not match its digest: expected {expected}, got {actual}")]
     WrongDigest {
-        /// What was promised.
+        /// The declared digest.
         expected: Digest,
-        /// What arrived.
+        /// The digest computed from the content.
         actual: Digest,
     },
-    /// More or fewer bytes than was promised.
+    /// The content does not have the expected length.
     #[error("content does not match its length: expected {expected} bytes, got {actual}")]
     WrongLength {
-        /// What was promised.
+        /// The declared length in bytes.
         expected: u64,
-        /// What arrived.
+        /// The number of bytes received.
         actual: u64,
     },
-    /// The document is larger than any honest one.
-    #[error("blob {digest} has {size} bytes, more than the {limit} that are read into memory")]
+    /// The blob is too large to read into memory.
+    #[error("blob {digest} is {size} bytes, which exceeds the in-memory limit of {limit}")]
     TooLarge {
-        /// The blob.
+        /// Digest of the blob.
         digest: Digest,
-        /// Its size.
+        /// Size of the blob in bytes.
         size: u64,
-        /// The limit.
+        /// Maximum size in bytes.
         limit: u64,
     },
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("{operation} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// On which file.
+        /// The affected path.
         path: PathBuf,
-        /// The kernel's answer.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
@@ -67,7 +67,7 @@ pub(crate) fn io_error(operation: &'static str, path: &Path) -> impl FnOnce(io::
     move |source| ContentError::Io { operation, path, source }
 }
 
-/// A folder of blobs, and a folder for incomplete ones, both on one file system.
+/// A directory of blobs, with staging directories on the same file system.
 #[derive(Clone, Debug)]
 pub struct ContentStore {
     dirs: Arc<Dirs>,
@@ -81,14 +81,18 @@ struct Dirs {
 }
 
 impl ContentStore {
-    /// Opens (and creates) the store at `dir`: `blobs/sha256`, `tmp`, `partial`. Leftovers of an earlier
-    /// process in `tmp` are removed. `partial` is kept; its owner resumes these files or removes old ones.
-    /// Only one process may have the store open.
+    /// Opens or creates the store in `dir`. Only one process may have it open.
+    ///
+    /// Leftover files in `tmp` are removed. Files in `partial` are kept for the caller to resume or expire.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `blobs/sha256`, `tmp` or `partial` cannot be created, or `tmp` cannot be cleared.
     pub fn open(dir: &Path) -> Result<ContentStore> {
         let dirs =
             Dirs { blobs: dir.join("blobs/sha256"), tmp: dir.join("tmp"), partial: dir.join("partial") };
         for path in [&dirs.blobs, &dirs.tmp, &dirs.partial] {
-            fs::create_dir_all(path).map_err(io_error("create folder", path))?;
+            fs::create_dir_all(path).map_err(io_error("create directory", path))?;
         }
         for entry in fs::read_dir(&dirs.tmp).map_err(io_error("list", &dirs.tmp))? {
             let path = entry.map_err(io_error("list", &dirs.tmp))?.path();
@@ -99,27 +103,35 @@ impl ContentStore {
         Ok(ContentStore { dirs: Arc::new(dirs) })
     }
 
-    /// The path of a blob, whether the blob exists or not.
+    /// Returns the path of a blob, which need not exist.
     pub fn path(&self, digest: &Digest) -> PathBuf {
         self.dirs.blobs.join(digest.hex())
     }
 
-    /// The folder of temporary files.
+    /// Returns the directory for temporary files.
     pub fn tmp(&self) -> &Path {
         &self.dirs.tmp
     }
 
-    /// Whether the blob is there.
+    /// Returns whether the blob exists.
     pub fn has(&self, digest: &Digest) -> bool {
         self.size(digest).is_ok()
     }
 
-    /// The size of a blob in bytes.
+    /// Returns a blob's size in bytes.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ContentError::Missing`] if the blob does not exist, or [`ContentError::Io`] if `stat` fails.
     pub fn size(&self, digest: &Digest) -> Result<u64> {
         self.stat(digest).map(|(size, _)| size)
     }
 
-    /// The size of a blob in bytes, and when it was stored or last touched.
+    /// Returns a blob's size in bytes and the time it was stored or last touched.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ContentError::Missing`] if the blob does not exist, or [`ContentError::Io`] if `stat` fails.
     pub fn stat(&self, digest: &Digest) -> Result<(u64, SystemTime)> {
         let path = self.path(digest);
         let missing_or = |source: io::Error| match source.kind() {
@@ -131,6 +143,11 @@ impl ContentStore {
     }
 
     /// Opens a blob for reading. Its content was verified when it was stored.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ContentError::Missing`] if the blob does not exist, or [`ContentError::Io`] if it is
+    /// unreadable.
     pub fn open_blob(&self, digest: &Digest) -> Result<File> {
         let path = self.path(digest);
         File::open(&path).map_err(|source| match source.kind() {
@@ -139,7 +156,12 @@ impl ContentStore {
         })
     }
 
-    /// Reads a whole small blob and verifies it again, because everything else depends on documents.
+    /// Reads a small blob into memory. The digest is verified again because manifests and configs determine
+    /// all other content.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the blob is missing, unreadable, larger than `limit` bytes or corrupt.
     pub fn read(&self, digest: &Digest, limit: u64) -> Result<Vec<u8>> {
         let size = self.size(digest)?;
         if size > limit {
@@ -155,7 +177,11 @@ impl ContentStore {
         Ok(content)
     }
 
-    /// Stores a small blob that is in memory.
+    /// Durably stores an in-memory blob and returns its digest. An existing blob is only touched.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be written, synced, renamed or touched.
     pub fn put(&self, content: &[u8]) -> Result<Digest> {
         let digest = Digest::from_content(content);
         if self.size(&digest).is_ok_and(|size| size == content.len() as u64) {
@@ -167,7 +193,11 @@ impl ContentStore {
         ingest.commit(Some(&digest), Some(content.len() as u64)).map(|stored| stored.digest)
     }
 
-    /// The same for a blob that nobody misses if the machine loses it: nothing waits for the disk.
+    /// Stores an in-memory blob without syncing it, so a host crash may lose it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the temporary file cannot be written or renamed.
     pub fn put_unsynced(&self, content: &[u8]) -> Result<Digest> {
         let digest = Digest::from_content(content);
         let (path, target) = (self.dirs.tmp.join(random_name()), self.path(&digest));
@@ -177,6 +207,10 @@ impl ContentStore {
     }
 
     /// Starts a new blob in a temporary file, which is removed when the ingest is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the temporary file cannot be created.
     pub fn ingest(&self) -> Result<Ingest> {
         let path = self.dirs.tmp.join(random_name());
         let open = OpenOptions::new().read(true).write(true).create_new(true).open(&path);
@@ -184,8 +218,13 @@ impl ContentStore {
         Ok(Ingest::new(self.clone(), file, path, PartialPolicy::Remove))
     }
 
-    /// Starts or resumes a blob in a named file that stays when the ingest is dropped. Present bytes are
-    /// read, hashed, and given to `seen` as well. The name must be a plain file name.
+    /// Starts or resumes a partial blob that outlives its [`Ingest`].
+    ///
+    /// Existing data is hashed and passed to `seen`. `name` must be a plain file name.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be opened or read, or `seen` returns an error.
     pub fn resume(&self, name: &str, mut seen: impl FnMut(&[u8]) -> io::Result<()>) -> Result<Ingest> {
         let path = self.partial_path(name);
         let open = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
@@ -208,17 +247,25 @@ impl ContentStore {
         }
     }
 
-    /// The file of a named partial blob.
+    /// Returns the path of the partial blob `name`.
     pub fn partial_path(&self, name: &str) -> PathBuf {
         self.dirs.partial.join(name)
     }
 
     /// Removes a named partial blob, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file exists but cannot be deleted.
     pub fn discard_partial(&self, name: &str) -> Result<()> {
         remove_if_there(&self.partial_path(name))
     }
 
-    /// Bytes of all partial blobs.
+    /// Returns the total size of the partial blobs in bytes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the `partial` directory cannot be listed.
     pub fn partials_size(&self) -> Result<u64> {
         let mut size = 0;
         for entry in fs::read_dir(&self.dirs.partial).map_err(io_error("list", &self.dirs.partial))? {
@@ -228,7 +275,11 @@ impl ContentStore {
         Ok(size)
     }
 
-    /// Removes the partial blobs that nobody has written to since `time`, and returns their names.
+    /// Removes the partial blobs last written before `time` and returns their names.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the `partial` directory cannot be listed or a file cannot be deleted.
     pub fn expire_partials(&self, time: SystemTime) -> Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.dirs.partial).map_err(io_error("list", &self.dirs.partial))? {
@@ -242,19 +293,31 @@ impl ContentStore {
         Ok(names)
     }
 
-    /// Gives a blob the current time, so that collectors treat it as new.
+    /// Sets a blob's modification time to now, so that garbage collection treats it as new.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the blob does not exist or its timestamp cannot be set.
     pub fn touch(&self, digest: &Digest) -> Result<()> {
         let path = self.path(digest);
         let file = self.open_blob(digest)?;
         file.set_modified(SystemTime::now()).map_err(io_error("touch", &path))
     }
 
-    /// Removes a blob; none there is fine.
+    /// Removes a blob if it exists.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file exists but cannot be deleted.
     pub fn remove(&self, digest: &Digest) -> Result<()> {
         remove_if_there(&self.path(digest))
     }
 
-    /// All blobs. Files with other names are ignored.
+    /// Lists all blobs in sorted order, ignoring files that are not named after a digest.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the blob directory cannot be read.
     pub fn list(&self) -> Result<Vec<Digest>> {
         let blobs = &self.dirs.blobs;
         let mut digests = Vec::new();
@@ -274,11 +337,11 @@ fn remove_if_there(path: &Path) -> Result<()> {
     }
 }
 
-/// A name that no other temporary file has.
+/// Generates a unique name for a temporary file.
 pub(crate) fn random_name() -> String {
     let mut bytes = [0u8; 16];
     if getrandom::fill(&mut bytes).is_err() {
-        // This must not fail without entropy: the name need only differ from the other names of this process.
+        // Fall back to a counter: the name only has to be unique within this process.
         static COUNTER: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
         let count = COUNTER.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         bytes[..8].copy_from_slice(&count.to_le_bytes());
@@ -292,16 +355,16 @@ enum PartialPolicy {
     Keep,
 }
 
-/// A blob that was stored.
+/// A committed blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredBlob {
-    /// Its digest.
+    /// Digest of the content.
     pub digest: Digest,
-    /// Its size in bytes.
+    /// Size in bytes.
     pub size: u64,
 }
 
-/// A blob on its way into the store.
+/// A writer for a new blob, which becomes visible on [`Ingest::commit`].
 #[derive(Debug)]
 pub struct Ingest {
     store: ContentStore,
@@ -317,7 +380,11 @@ impl Ingest {
         Ingest { store, file, path, hasher: Hasher::default(), length: 0, leftover }
     }
 
-    /// Appends bytes.
+    /// Appends `bytes` to the blob.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be written, for example because the disk is full.
     pub fn append(&mut self, bytes: &[u8]) -> Result<()> {
         self.file.write_all(bytes).map_err(io_error("write", &self.path))?;
         self.hasher.update(bytes);
@@ -325,17 +392,21 @@ impl Ingest {
         Ok(())
     }
 
-    /// How many bytes are there.
+    /// Returns the number of bytes written so far.
     pub fn length(&self) -> u64 {
         self.length
     }
 
-    /// The digest of what is there.
+    /// Returns the digest of the data written so far.
     pub fn digest(&self) -> Digest {
         self.hasher.clone().finish()
     }
 
-    /// Empties the blob, to start again.
+    /// Discards the data written so far.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be truncated or rewound.
     pub fn restart(&mut self) -> Result<()> {
         self.file.set_len(0).map_err(io_error("truncate", &self.path))?;
         self.file.seek(SeekFrom::Start(0)).map_err(io_error("seek", &self.path))?;
@@ -344,8 +415,12 @@ impl Ingest {
         Ok(())
     }
 
-    /// Verifies digest and length if they were promised, makes the blob durable, and gives it its name. On a
-    /// mismatch the bytes are removed, also from a named partial, because nobody can use them.
+    /// Verifies `digest` and `length`, if given, and durably adds the blob to the store.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ContentError::WrongDigest`] or [`ContentError::WrongLength`] on a mismatch and deletes the
+    /// data, even for a resumable blob. Also fails if the file cannot be synced or renamed.
     pub fn commit(mut self, digest: Option<&Digest>, length: Option<u64>) -> Result<StoredBlob> {
         let actual = self.digest();
         let stored = StoredBlob { digest: actual, size: self.length };
@@ -383,14 +458,14 @@ impl Drop for Ingest {
         if self.leftover == PartialPolicy::Remove
             && let Err(error) = remove_if_there(&self.path)
         {
-            tracing::warn!(%error, "a temporary blob stays until the next start");
+            tracing::warn!(%error, "failed to remove a temporary blob; it will be removed at the next startup");
         }
     }
 }
 
-/// Makes renames in a folder durable.
+/// Syncs a directory to make renames in it durable.
 pub(crate) fn sync_dir(path: &Path) -> Result<()> {
-    File::open(path).and_then(|dir| dir.sync_all()).map_err(io_error("sync folder", path))
+    File::open(path).and_then(|dir| dir.sync_all()).map_err(io_error("sync directory", path))
 }
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! Images made on this node: from a tarball (`docker import`), from a container (`docker commit`), from a
-//! folder.
+//! Creates images from a tarball (`docker import`), a container (`docker commit`) or a directory.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -34,55 +33,55 @@ use crate::unpack::{Unpacked, Whiteouts};
 
 /// Where the files of a new layer come from.
 pub enum LayerSource {
-    /// A tarball, packed or plain, whose whiteouts hide files of the layers below.
+    /// A tarball, optionally compressed. Its whiteouts hide files in lower layers.
     Tar(Box<dyn Read + Send>),
-    /// A folder of this host.
+    /// A directory on this host.
     Dir(PathBuf),
-    /// What a container changed.
+    /// The file system changes of the container with this ID.
     Container(String),
 }
 
-/// Whether a new layer may have other bytes than the source.
+/// Whether a new layer must keep the diff ID of its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DigestPolicy {
-    /// A configuration names them.
+    /// An image config references the diff ID, so it must not change.
     Named,
     /// A layer that other engines can't read is repacked.
     Free,
 }
 
-/// A layer to be made, and its line in the image's history.
+/// A layer to create, with its history entry.
 pub struct NewLayer {
-    /// The files.
+    /// The source of the layer's files.
     pub source: LayerSource,
-    /// The command that made the layer, for the history.
+    /// The command to record in the history entry.
     pub created_by: String,
-    /// A comment, for the history.
+    /// The comment to record in the history entry.
     pub comment: String,
 }
 
-/// An image to be made.
+/// Parameters for [`Store::create`].
 pub struct NewImage {
-    /// The image that provides the layers below and the initial configuration.
+    /// The image that provides the lower layers and the initial config; `None` starts from scratch.
     pub base: Option<ImageId>,
     /// The new layers, lowest first.
     pub layers: Vec<NewLayer>,
-    /// What containers of it run.
+    /// Default settings for the image's containers.
     pub config: RunConfig,
-    /// The platform; without one the base's, or this host's.
+    /// The platform. Defaults to that of the base image, or of this host.
     pub platform: Option<Platform>,
-    /// Who made it.
+    /// The image author; omitted if empty.
     pub author: String,
-    /// A comment.
+    /// The image comment; omitted if empty.
     pub comment: String,
-    /// When it was made.
+    /// The creation time to record.
     pub created: Timestamp,
-    /// Its name.
+    /// The tag to assign; `None` leaves the image untagged.
     pub name: Option<Reference>,
 }
 
 impl NewImage {
-    /// An image with a single layer and no other settings.
+    /// Describes an untagged single-layer image without a base.
     pub fn single_layer(source: LayerSource, config: RunConfig, created: Timestamp) -> NewImage {
         let layer = NewLayer { source, created_by: String::new(), comment: String::new() };
         let (author, comment) = Default::default();
@@ -100,10 +99,15 @@ impl NewImage {
 }
 
 impl Store {
-    /// Makes an image. Blocks.
+    /// Creates an image and returns its ID. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the base image or source container does not exist, a layer is unreadable, invalid or exceeds
+    /// the limits, or the store cannot be written.
     pub fn create(self: &Arc<Self>, image: NewImage) -> Result<ImageId> {
         let lease = self.lease();
-        // Repacked layers leave their first form behind.
+        // Repacking a layer leaves its original blob unreferenced.
         lease.collect_after();
         let (mut config, mut layers) = match &image.base {
             Some(base) => (self.config_of(base)?.0, self.image(base)?.record.layers),
@@ -134,7 +138,11 @@ impl Store {
         self.record_image(&config, layers, image.base, image.name, &Statements::default())
     }
 
-    /// `docker import`: creates an image with one layer from a tarball. Blocks.
+    /// Creates a single-layer image from a tarball (`docker import`). Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the archive is unreadable, invalid or exceeds the limits, or the store cannot be written.
     pub fn import(
         self: &Arc<Self>,
         archive: Box<dyn Read + Send>,
@@ -149,7 +157,7 @@ impl Store {
         self.create(image)
     }
 
-    /// Unpacks a new layer over `below`, and keeps its packed form.
+    /// Unpacks and records a new layer on top of the diff IDs `below`.
     pub(crate) fn create_layer(
         &self,
         source: LayerSource,
@@ -172,7 +180,7 @@ impl Store {
         bytes: DigestPolicy,
     ) -> Result<LayerRef> {
         let diff = dir.join("diff");
-        std::fs::create_dir(&diff).map_err(Error::io("create folder", &diff))?;
+        std::fs::create_dir(&diff).map_err(Error::io("create directory", &diff))?;
         crate::store::set_plain_mode(&diff)?;
         let (mut layer, mut blob) = match source {
             LayerSource::Tar(reader) => self.take_any(reader, &diff, bytes)?,
@@ -201,7 +209,7 @@ impl Store {
         Ok(LayerRef { blob, diff_id: layer.diff_id })
     }
 
-    /// Unpacks what `write` packs at the same time.
+    /// Unpacks the tar stream that `write` produces concurrently.
     fn take_packed(
         &self,
         diff: &Path,
@@ -213,8 +221,10 @@ impl Store {
         Ok((layer, blob))
     }
 
-    /// Unpacks a tarball in any compression. If layers may be compressed this way, it is kept as it is. Otherwise only
-    /// its skeleton is kept, or, if a configuration names the plain tar, a copy with gzip.
+    /// Unpacks a tarball in any supported compression.
+    ///
+    /// Gzip and zstd input is stored as is. For other input, only tar-split metadata is kept, or a gzip copy
+    /// with [`DigestPolicy::Named`].
     fn take_any(
         &self,
         mut reader: Box<dyn Read + Send>,
@@ -250,13 +260,13 @@ impl Store {
         Ok((layer, Descriptor::new(OCI_LAYER_GZIP, stored.digest, stored.size)))
     }
 
-    /// Gives a layer that came otherwise the skeleton of the same tar, unless it has one.
+    /// Moves tar-split metadata to an identical existing layer that has none.
     fn take_tar_split(&self, from: &Path, chain: &Digest) -> Result<()> {
         let (from, to) = (tar_split::path_of(from), tar_split::path_of(&self.layer_diff(chain)));
         if to.exists() {
             return Ok(());
         }
-        // The layer's record may be durable already.
+        // Sync first, because the layer's record may already be durable.
         let taken = std::fs::File::open(&from).and_then(|file| file.sync_data());
         match taken.and_then(|()| std::fs::rename(&from, &to)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -264,7 +274,7 @@ impl Store {
         }
     }
 
-    /// Gives an unpacked layer the digest that it will have when it is packed from its folder.
+    /// Recomputes an unpacked layer's diff ID from the tar that packing its directory produces.
     fn describe_anew(&self, layer: UnpackedLayer, diff: &Path) -> Result<(UnpackedLayer, Descriptor)> {
         // Holes of sparse files become zeros, so a small archive may grow to terabytes.
         if self.limits.is_bomb(crate::changes::tree_size(diff)?, layer.tar_size) {
@@ -273,7 +283,7 @@ impl Store {
         }
         tar_split::discard(diff).map_err(Error::io("remove", tar_split::path_of(diff)))?;
         let plain_layers::PlainLayerInfo { diff_id, size: tar_size, .. } = plain_layers::describe(diff)?;
-        // Every folder has an entry now.
+        // The repacked tar has an entry for every directory.
         let content = Unpacked { implied: Default::default(), ..layer.content };
         let layer = UnpackedLayer { diff_id, tar_size, compression: Compression::None, content };
         Ok((layer, Descriptor::new(OCI_LAYER, diff_id, tar_size)))
@@ -304,7 +314,7 @@ impl Store {
         Ok(id)
     }
 
-    /// Stores a configuration. Gives its digest and its size.
+    /// Stores an image config and returns its digest and size.
     pub(crate) fn put_config(&self, config: &ImageConfig) -> Result<(Digest, u64)> {
         let text = serde_json::to_vec(config).map_err(|error| document("configuration", &error))?;
         Ok((self.content.put(&text)?, text.len() as u64))
@@ -325,8 +335,8 @@ impl Store {
         Ok(Descriptor::new(OCI_MANIFEST, self.content.put(&text)?, text.len() as u64))
     }
 
-    /// Records an image, keeps the facts that are already known about it, and gives it a name. It becomes durable
-    /// soon.
+    /// Records and optionally tags an image, preserving existing metadata. The record is flushed in the
+    /// background.
     pub(crate) fn put_image(&self, id: ImageId, record: ImageRecord, name: Option<Reference>) -> Result<()> {
         self.complete_layers(&record.chain())?;
         self.catalog.change_unsynced(FLUSH_IMMEDIATELY, |state| {
@@ -343,7 +353,7 @@ impl Store {
             let record = ImageRecord { tagged, stored, statements, remote, ..record };
             let mut changes = vec![Change::PutImage(id.digest(), Box::new(record))];
             if let Some(name) = name.filter(|name| name.digest().is_none()) {
-                // Only the name counts here: the other changes come from the old record in the state.
+                // Keep only the tag changes: the image update in them is based on the old record.
                 let name = tag_changes(state, name.with_default_tag(), id);
                 changes.extend(name.into_iter().filter(|change| !matches!(change, Change::PutImage(..))));
             }
@@ -364,15 +374,15 @@ fn describe_platform(config: &mut ImageConfig, platform: &Platform) {
 
 fn reading<E: Into<Box<dyn std::error::Error + Send + Sync>>>(path: &Path) -> impl FnOnce(E) -> Error {
     let shown = path.display().to_string();
-    move |error| Error::archive_because("read folder", shown, error)
+    move |error| Error::archive_because("read directory", shown, error)
 }
 
-/// Compresses without any header field that differs between two runs.
+/// Creates a gzip encoder with a reproducible header.
 fn gzip(ingest: Ingest) -> GzEncoder<Ingest> {
     GzBuilder::new().mtime(0).operating_system(255).write(ingest, Level::new(6))
 }
 
-/// Passes a plain tar through, and compresses a copy on the way.
+/// A reader that also writes a gzip-compressed copy of its data.
 struct GzipTee<R> {
     source: R,
     encoder: GzEncoder<Ingest>,

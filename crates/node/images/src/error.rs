@@ -1,4 +1,4 @@
-//! Why an operation on images failed, in Docker's words if Docker's clients know them.
+//! Image errors. Messages that Docker clients match use Docker's wording.
 
 use std::error::Error as StdError;
 use std::path::PathBuf;
@@ -20,104 +20,105 @@ pub use signature::{PolicyError, SignatureError};
 /// Result of an operation on images.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// An operation on images that failed.
+/// An error from an image operation.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// There is no such image.
     #[error("No such image: {0}")]
     NoSuchImage(String),
-    /// An id prefix that several images share.
-    #[error("image id {0:?} is ambiguous: several images start with it")]
+    /// The ID prefix matches multiple images.
+    #[error("image ID {0:?} is ambiguous: it matches multiple images")]
     Ambiguous(String),
-    /// Not an image reference.
+    /// The image reference is invalid.
     #[error(transparent)]
     Reference(#[from] InvalidReference),
-    /// The image lacks a signature, or the rules for that can't be read.
+    /// Signature verification failed or the signature policy is invalid.
     #[error(transparent)]
     Signature(#[from] SignatureError),
-    /// A digest where a name is needed.
+    /// A digest reference was given where a tag is required.
     #[error("refusing to create a tag with a digest reference: {0}")]
     TagWithDigest(String),
-    /// A name can't be taken away.
+    /// A reference cannot be removed because a container uses its image.
     #[error(
         "conflict: unable to remove repository reference \"{reference}\" (must force) - container {container} is \
          using its referenced image {image}"
     )]
     NameInUse {
-        /// The name.
+        /// The reference to remove.
         reference: String,
-        /// The container, short.
+        /// Short ID of the container.
         container: String,
-        /// The image, short.
+        /// Short ID of the image.
         image: String,
     },
-    /// An image can't be deleted.
+    /// An image cannot be deleted because it is in use or has multiple names.
     #[error("conflict: unable to delete {image} ({}) - {reason}", if *.forcible { "must be forced" } else { "cannot be forced" })]
     ImageInUse {
-        /// The image, short.
+        /// Short ID of the image.
         image: String,
-        /// Whether `force` would do it.
+        /// Whether a forced removal would succeed.
         forcible: bool,
-        /// What uses it.
+        /// Description of the conflict.
         reason: String,
     },
-    /// A registry refused or failed.
+    /// A registry request failed.
     #[error(transparent)]
     Client(#[from] ClientError),
     /// All tags of a repository were requested, but it has none.
     #[error("repository {0} has no tags")]
     NoTags(String),
-    /// No image for the platform.
+    /// The index has no manifest for the requested platform.
     #[error(
         "no matching manifest for {wanted} in the manifest list entries of {reference}: it has {offered}"
     )]
     NoMatchingPlatform {
-        /// The reference.
+        /// The requested image.
         reference: String,
-        /// The wanted platform.
+        /// The requested platform.
         wanted: String,
-        /// What there is.
+        /// The available platforms, separated by commas.
         offered: String,
     },
     /// The local image is for another platform.
     #[error(
-        "image with reference {reference} was found but its platform ({found}) does not match the specified platform ({wanted})"
+        "image with reference {reference} was found but its platform ({found}) does not match the \
+         specified platform ({wanted})"
     )]
     OtherPlatform {
-        /// The reference.
+        /// The requested image.
         reference: String,
         /// The platform of the image.
         found: String,
-        /// The wanted platform.
+        /// The requested platform.
         wanted: String,
     },
-    /// A document of an image is bad.
+    /// A manifest, index or config is invalid.
     #[error("{document} of {image} is not valid: {what}")]
     Document {
-        /// Manifest, index or configuration.
+        /// The kind of document: `manifest`, `index` or `configuration`.
         document: &'static str,
-        /// Of what.
+        /// The image that the document belongs to.
         image: String,
-        /// What is wrong.
+        /// Description of the problem.
         what: String,
     },
-    /// A layer is bad.
+    /// A layer could not be unpacked or verified.
     #[error("layer {layer}")]
     Layer {
-        /// The layer.
+        /// The layer's digest, or a description of its source.
         layer: String,
-        /// The cause.
+        /// The underlying error.
         #[source]
         source: LayerError,
     },
-    /// An archive to load or import is bad.
+    /// An archive is invalid or could not be read or written.
     #[error("{operation}: {what}")]
     Archive {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// What is wrong.
+        /// Description of the problem.
         what: String,
-        /// The cause, if another part failed.
+        /// The underlying error, if any.
         #[source]
         source: Option<Box<dyn StdError + Send + Sync>>,
     },
@@ -127,54 +128,54 @@ pub enum Error {
     /// The catalog failed.
     #[error(transparent)]
     Catalog(#[from] CatalogError),
-    /// A layer's blob and its folder are both gone.
+    /// Both the blob and the directory of a layer are missing.
     #[error("layer {0} of image {1} is missing on disk; pull the image again")]
     LayerMissing(Digest, ImageId),
-    /// The folder of a layer that has no blob was changed.
+    /// A layer that exists only as a directory was modified on disk.
     #[error("layer {} was changed on disk, in {}", .0, .1.display())]
     LayerChanged(Digest, PathBuf),
     /// A layer of an image was removed before the image was recorded.
-    #[error("layer {0} was removed meanwhile")]
+    #[error("layer {0} was removed by a concurrent operation")]
     NoLayer(Digest),
     /// A container has no root file system here.
     #[error("container {0} has no root file system")]
     NoRootfs(String),
     /// A container has a root file system already.
-    #[error("container {0} has a root file system already")]
+    #[error("container {0} already has a root file system")]
     RootfsExists(String),
-    /// The text is not a container id, so it can't be a folder's name.
-    #[error("{0:?} is not a container id")]
+    /// The string is not a container ID and is unsafe to use as a directory name.
+    #[error("invalid container ID {0:?}")]
     ContainerId(String),
     /// Another process has the store open.
     #[error("image store {} is in use by another process", .0.display())]
     Locked(PathBuf),
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("{operation} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// On what.
+        /// The affected path.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// A part of the work panicked or was ended with the program.
+    /// A background task panicked or was canceled during shutdown.
     #[error("{0} was interrupted")]
     Interrupted(&'static str),
 }
 
-/// The kind of refusal; the API chooses the status by it.
+/// The category of an error, which determines the API status code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// The object is not there (404).
+    /// The object does not exist (404).
     NotFound,
-    /// The state of things forbids it (409).
+    /// The operation conflicts with the current state (409).
     Conflict,
-    /// The request is wrong (400).
+    /// The request is invalid (400).
     Invalid,
-    /// The registry wants other credentials. For pulls, Docker's API answers 500 instead of 401, and clients
-    /// read the message.
+    /// The registry rejected the credentials. For pulls, Docker's API returns 500 instead of 401, and clients
+    /// parse the message.
     Unauthorized,
     /// The registry can't be reached (500; clients read the message).
     Unavailable,
@@ -183,7 +184,7 @@ pub enum ErrorKind {
 }
 
 impl Error {
-    /// What kind of refusal it is.
+    /// Returns the error's category.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Error::NoSuchImage(_) | Error::NoMatchingPlatform { .. } | Error::OtherPlatform { .. } => {
@@ -226,7 +227,7 @@ impl Error {
 }
 
 impl ClientError {
-    /// What kind of refusal it is.
+    /// Returns the error's category.
     pub fn kind(&self) -> ErrorKind {
         match self {
             ClientError::NotFound { .. } | ClientError::Denied { .. } | ClientError::NoBlob { .. } => {

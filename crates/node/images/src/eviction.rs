@@ -1,9 +1,10 @@
-//! Eviction removes images and steps that nobody has used for long, while other work goes on.
+//! Evicts unused images and build cache entries while the store is in use.
 //!
-//! The store only tells what it has ([`Store::inventory`]), and the caller chooses. Whatever was used or claimed since then
-//! stays ([`crate::store::lease`]). Records go first and files after them, so a process that dies leaves only garbage.
+//! The caller chooses victims from [`Store::inventory`]. Anything used or leased since then is kept (see
+//! [`crate::store::lease`]). Records are removed before files, so a crash leaves only garbage.
 //!
-//! The last use of an image is the time of its configuration's file. A record would cost a write for each container.
+//! An image's last use is stored as the modification time of its config blob, which avoids a catalog write
+//! per container.
 
 use parking_lot::MutexGuard;
 use std::collections::HashSet;
@@ -22,85 +23,86 @@ use crate::store::{LiveSet, Store, forget_image};
 
 pub use crate::store::SpaceReclaimer;
 
-/// How long an eviction waits for work that protects everything.
+/// How long eviction waits for store-wide leases to be released.
 const LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often it looks meanwhile.
+/// Polling interval while waiting for store-wide leases.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// A compressed layer is guessed to grow so many times. Manifests do not tell, and usual images have 2.3 to 3.
+/// Estimated ratio of unpacked to compressed layer size. Manifests omit it; typical images range from 2.3
+/// to 3.
 const EXPANSION_FACTOR: u64 = 3;
 
-/// Files that several images and steps may have in common: a digest, and a size in bytes.
+/// The digest and size in bytes of a layer or blob that images and build steps may share.
 pub type Part = (Digest, u64);
 
-/// An image, with what decides about its eviction.
+/// An image with the usage data needed for eviction decisions.
 #[derive(Debug, Clone)]
 pub struct ImageUsage {
-    /// The image.
+    /// The image's metadata.
     pub image: Image,
-    /// When it, or one of its siblings for other platforms, was last used.
+    /// When the image or one of its platform variants was last used.
     pub used: Timestamp,
-    /// Its layers and blobs.
+    /// The image's layers and blobs.
     pub parts: Vec<Part>,
-    /// The containers that use it or a sibling.
+    /// IDs of the containers that use the image or one of its platform variants.
     pub containers: Vec<String>,
-    /// Whether a pull, a push or a build uses it now.
+    /// Whether a pull, push or build is using the image.
     pub is_busy: bool,
-    /// Whether it is a sibling for another platform, which goes after the image that its names lead to.
+    /// Whether this is a non-default platform variant, which is evicted after the default image.
     pub is_sibling: bool,
 }
 
-/// The result of a build's step, with what decides about its eviction.
+/// A build cache entry with the usage data needed for eviction decisions.
 #[derive(Debug, Clone)]
 pub struct StepUsage {
-    /// The step's key.
+    /// The step's cache key.
     pub key: Digest,
-    /// Its layers and blobs, including those below it.
+    /// The step's layers and blobs, including all lower layers.
     pub parts: Vec<Part>,
-    /// Whether a build uses it now.
+    /// Whether a build is using the entry.
     pub is_busy: bool,
 }
 
-/// What a store has.
+/// A snapshot of the store's eviction candidates.
 #[derive(Debug, Clone, Default)]
 pub struct StoreInventory {
-    /// The images.
+    /// All images in the store.
     pub images: Vec<ImageUsage>,
-    /// The results of steps.
+    /// All build cache entries.
     pub steps: Vec<StepUsage>,
 }
 
-/// What to evict.
+/// An image or build cache entry to evict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Victim {
-    /// The id of an image, or the key of a step.
+    /// The image ID or cache key.
     pub key: Digest,
-    /// Its last use. If there is a later one, it stays.
+    /// The last use known to the caller. The victim is kept if it has been used since.
     pub used: Timestamp,
 }
 
-/// Keeps everything from being evicted, until it is dropped.
+/// A guard that blocks all eviction until it is dropped.
 #[derive(Debug)]
 pub struct EvictionGuard {
     _lease: Lease,
 }
 
 impl Store {
-    /// Names who makes room for pulls. Only the first call counts.
+    /// Sets the callback that frees disk space for pulls. Later calls have no effect.
     pub fn set_reclaimer(&self, room: Arc<dyn SpaceReclaimer>) {
         self.reclaimer.get_or_init(|| room);
     }
 
-    /// Bytes that the pulls in progress are expected to write.
+    /// Returns the number of bytes that in-progress pulls are expected to write.
     pub fn pending_bytes(&self) -> u64 {
         self.leases.lock().pending_bytes()
     }
 
-    /// Protects everything, for work that has told somebody else what the store has.
+    /// Blocks eviction, for example while a peer relies on a list of this store's content.
     pub fn block_eviction(self: &Arc<Self>) -> EvictionGuard {
         EvictionGuard { _lease: self.lease() }
     }
 
-    /// Claims the layers of a pull, and waits for room for those that are missing.
+    /// Leases a pull's layers and waits until space has been reclaimed for the missing ones.
     pub(crate) async fn reserve_space(&self, lease: &Lease, layers: &[LayerRef]) {
         lease.claim(parts_of(layers));
         let needed = |(chain, layer): (Digest, &LayerRef)| {
@@ -115,9 +117,10 @@ impl Store {
         }
     }
 
-    /// Notes that an image was in use at a time. A failure only lets it look older.
+    /// Records that an image was in use at `time`. Errors are ignored because they only make the image look
+    /// older.
     pub fn record_image_use(&self, image: &ImageId, time: Timestamp) {
-        // An eviction either sees the new time, or is over.
+        // Hold the lock so that a concurrent eviction either sees the new time or has already finished.
         let _leases = self.leases.lock();
         let Ok(time) = SystemTime::try_from(time) else { return };
         if let Ok(file) = self.content.open_blob(&image.digest())
@@ -127,7 +130,7 @@ impl Store {
         }
     }
 
-    /// The same for all images of a container.
+    /// Records that a container's image and mounted images were in use at `time`.
     pub fn record_container_use(&self, container: &str, time: Timestamp) {
         let Ok(record) = self.container_record(container) else { return };
         for image in record.mounted.iter().map(|mounted| &mounted.image).chain([&record.image]) {
@@ -144,14 +147,14 @@ impl Store {
         state.family(image).into_iter().filter_map(of).max().unwrap_or(Timestamp::MAX)
     }
 
-    /// All images and steps. Blocks.
+    /// Returns usage data for all images and build cache entries. Performs blocking I/O.
     pub fn inventory(&self) -> StoreInventory {
-        // A copy, so that no change waits for the files that are read here.
+        // Clone the state so that the file I/O below does not block catalog changes.
         let state = self.catalog.read().clone();
         let is_busy = |key: &Digest| self.leases.lock().claim(key);
         let image = |key: &Digest| {
             let id = ImageId::new(*key);
-            // It may have been removed meanwhile.
+            // The image may have been removed concurrently.
             let image = self.image(&id).ok()?;
             let documents = [(*key, image.record.config_size)];
             Some(ImageUsage {
@@ -172,7 +175,7 @@ impl Store {
     }
 
     fn parts(&self, state: &State, layers: &[LayerRef]) -> Vec<Part> {
-        // The blob of a plain lowest layer has the same digest as its chain.
+        // Deduplicate: an uncompressed base layer's blob digest equals its chain ID.
         let digests: HashSet<Digest> = parts_of(layers).collect();
         let size = |digest: &Digest| {
             state.layers.get(digest).map_or(0, |layer| layer.size) + self.content.size(digest).unwrap_or(0)
@@ -180,8 +183,12 @@ impl Store {
         digests.into_iter().map(|digest| (digest, size(&digest))).collect()
     }
 
-    /// Removes those of the victims that are still unused, with the layers and blobs that only they had. Returns their keys.
-    /// Blocks.
+    /// Removes the victims that are still unused, along with their unshared layers and blobs, and returns
+    /// their keys. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the catalog cannot be updated or flushed, or files cannot be moved to the trash.
     pub fn evict(&self, victims: &[Victim]) -> Result<Vec<Digest>> {
         if victims.is_empty() && self.leases.lock().orphans.is_empty() {
             return Ok(Vec::new());
@@ -209,13 +216,13 @@ impl Store {
         })?;
         leases.orphans.extend(orphans);
         drop(leases);
-        // Files go only when the disk has what was decided before.
+        // The record removals must be durable before any files are deleted.
         self.flush()?;
         self.remove_orphans()?;
         Ok(evicted)
     }
 
-    /// The leases, at a moment when none of them protects everything.
+    /// Locks the lease table once no store-wide lease is held. Returns `None` on timeout.
     fn when_only_claims_count(&self) -> Option<MutexGuard<'_, Leases>> {
         let start = Instant::now();
         while start.elapsed() < LEASE_WAIT_TIMEOUT {
@@ -227,7 +234,8 @@ impl Store {
         None
     }
 
-    /// What is claimed now remains for the next eviction, because the work may fail.
+    /// Deletes orphaned layers and blobs. Leased ones stay queued for the next eviction, in case the
+    /// operation using them fails.
     fn remove_orphans(&self) -> Result<()> {
         let Some(mut leases) = self.when_only_claims_count() else { return Ok(()) };
         let free: Vec<Digest> = leases.orphans.iter().filter(|part| !leases.claim(part)).copied().collect();
@@ -255,7 +263,12 @@ impl Store {
         Ok(())
     }
 
-    /// Removes what pulls and builds that failed have left before a time, unless work is in progress. Blocks.
+    /// Removes data that failed pulls and builds left behind before `before`. Does nothing while any lease is
+    /// held. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the files cannot be listed or removed, or the catalog cannot be updated.
     pub fn remove_leftovers(&self, before: SystemTime) -> Result<()> {
         {
             let leases = self.leases.lock();
@@ -267,20 +280,20 @@ impl Store {
         self.gc_older_than(Some(before)).map(drop)
     }
 
-    /// Waits until the disk has the room of all that was removed. Blocks.
+    /// Blocks until the trash is empty and its disk space has been freed.
     pub fn await_trash(&self) {
         self.trash.await_empty();
     }
 }
 
-/// The containers that use an image, or one of its siblings.
+/// Returns the containers that use an image or one of its platform variants.
 fn containers_of(state: &State, image: &ImageId) -> Vec<String> {
     let family = state.family(image);
     let users = state.containers.iter().filter(|(_, root)| family.iter().any(|image| root.uses(image)));
     users.map(|(id, _)| id.clone()).collect()
 }
 
-/// The chain ids and blobs of an image.
+/// Returns the chain IDs and blob digests of an image.
 fn files_of(state: &State, id: &ImageId, record: &ImageRecord) -> Vec<Digest> {
     let indexes = state.pins.iter().filter(|(_, pin)| pin.image == *id).filter_map(|(name, _)| name.digest());
     let statements = record.statements.iter().flat_map(|statements| statements.values().copied());

@@ -1,21 +1,21 @@
-//! The hasher gives the digest of content that comes in pieces.
+//! Incremental SHA-256 hashing.
 //!
-//! It uses `ring`, whose vector code is about twice as fast as `sha2` on processors without SHA instructions.
+//! Uses `ring`, whose SIMD code is about twice as fast as `sha2` on CPUs without SHA instructions.
 
 use gantry_model::digest::Digest;
 use ring::digest::{Context, SHA256};
 
-/// SHA-256 of the pieces so far.
+/// An incremental SHA-256 hasher.
 #[derive(Clone)]
 pub struct Hasher(Context);
 
 impl Hasher {
-    /// Takes the next piece.
+    /// Adds data to the hash.
     pub fn update(&mut self, piece: impl AsRef<[u8]>) {
         self.0.update(piece.as_ref());
     }
 
-    /// The digest of all pieces.
+    /// Returns the digest of all data added.
     pub fn finish(self) -> Digest {
         let mut bytes = [0; 32];
         bytes.copy_from_slice(self.0.finish().as_ref());

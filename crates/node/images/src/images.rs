@@ -1,4 +1,4 @@
-//! Finding, naming and removing images, by the rules that Docker's users know.
+//! Image lookup, tagging and removal with Docker's semantics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -17,36 +17,36 @@ use crate::store::{Store, forget_image};
 /// An image with everything that `docker inspect` shows.
 #[derive(Clone, Debug)]
 pub struct Image {
-    /// Its id.
+    /// The image ID, which is the digest of its config.
     pub id: ImageId,
-    /// Names with a tag, as users write them.
+    /// `name:tag` references in their familiar form.
     pub repo_tags: Vec<String>,
-    /// Names with a digest, as users write them.
+    /// `name@digest` references in their familiar form.
     pub repo_digests: Vec<String>,
-    /// The configuration.
+    /// The parsed image config.
     pub config: ImageConfig,
     /// The configuration as it was pulled, byte for byte.
     pub config_raw: Vec<u8>,
     /// The catalog's record: manifest, layers, times.
     pub record: ImageRecord,
-    /// Bytes of the files in all layers.
+    /// Total size of the files in all layers, in bytes.
     pub size: u64,
-    /// The folders of the unpacked layers, topmost first.
+    /// Directories of the unpacked layers, topmost first.
     pub layer_dirs: Vec<PathBuf>,
 }
 
 impl Image {
-    /// When it was made, by its own word.
+    /// Returns the creation time from the image config, if valid.
     pub fn created(&self) -> Option<Timestamp> {
         self.config.created.as_deref()?.parse().ok()
     }
 
-    /// Its tags, its digests and its id: all that a service can refer to it by.
+    /// Iterates over every name by which a service can reference the image: tags, digest references and ID.
     pub fn names(&self) -> impl Iterator<Item = String> {
         names(&self.id, &self.repo_tags, &self.repo_digests)
     }
 
-    /// Whether no name with a tag leads to it.
+    /// Returns whether the image has no tags.
     pub fn is_dangling(&self) -> bool {
         self.repo_tags.is_empty()
     }
@@ -55,26 +55,26 @@ impl Image {
 /// One line of `docker images`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Summary {
-    /// Its id.
+    /// The image ID.
     pub id: ImageId,
-    /// The image that it was committed from, if that still exists.
+    /// The parent of a committed image, if it still exists.
     pub parent: Option<ImageId>,
-    /// Names with a tag, as users write them.
+    /// `name:tag` references in their familiar form.
     pub repo_tags: Vec<String>,
-    /// Names with a digest, as users write them.
+    /// `name@digest` references in their familiar form.
     pub repo_digests: Vec<String>,
-    /// When it was made; seconds since 1970.
+    /// Creation time in Unix seconds; 0 if unknown.
     pub created: i64,
-    /// Bytes of the files in all layers.
+    /// Total size of the files in all layers, in bytes.
     pub size: u64,
-    /// Labels.
+    /// Labels from the image config.
     pub labels: BTreeMap<String, String>,
-    /// Whether its names lead to it for its platform only.
+    /// Whether the image is only a non-default platform variant of its names.
     pub is_other: bool,
 }
 
 impl Summary {
-    /// The same as [`Image::names`].
+    /// Iterates over the image's tags, digest references and ID, like [`Image::names`].
     pub fn names(&self) -> impl Iterator<Item = String> {
         names(&self.id, &self.repo_tags, &self.repo_digests)
     }
@@ -88,77 +88,90 @@ fn names<'a>(
     tags.iter().chain(digests).cloned().chain([id.to_string()])
 }
 
-/// A step of `docker history`, newest first.
+/// One row of `docker history`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryEntry {
-    /// The image's id for the newest step, `<missing>` for the others.
+    /// The image ID for the newest entry, and `<missing>` for the others.
     pub id: String,
-    /// When; seconds since 1970.
+    /// Creation time in Unix seconds; 0 if unknown.
     pub created: i64,
-    /// The command.
+    /// The command that created this entry.
     pub created_by: String,
-    /// Names of the image, for the newest step.
+    /// The image's tags; empty except for the newest entry.
     pub tags: Vec<String>,
-    /// Bytes of files in its layer.
+    /// Size of the layer's files in bytes; 0 if the entry has no layer.
     pub size: u64,
-    /// A comment.
+    /// The entry's comment, which may be empty.
     pub comment: String,
 }
 
 /// A container that uses an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContainerUse {
-    /// The container.
+    /// The container ID.
     pub id: ContainerId,
-    /// Whether it runs (or is paused).
+    /// Whether the container is running or paused.
     pub running: bool,
 }
 
-/// Says which containers use an image.
+/// A callback that returns the containers using an image.
 pub type InUse<'a> = &'a dyn Fn(&ImageId) -> Vec<ContainerUse>;
 
-/// What a removal did, in order.
+/// One effect of removing an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Removed {
-    /// A name went.
+    /// A reference was removed.
     Untagged(String),
-    /// An image or layer went.
+    /// An image or layer was deleted.
     Deleted(String),
 }
 
-/// What a prune did.
+/// The result of pruning images.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pruned {
-    /// Names, images and layers that went.
+    /// The removed references, images and layers.
     pub removed: Vec<Removed>,
     /// Bytes that were freed, in unpacked layers and interrupted downloads.
     pub reclaimed: u64,
 }
 
-/// Which images a prune takes.
+/// Selects the images to prune.
 #[derive(Clone, Copy)]
 pub struct PruneOptions<'a> {
-    /// Only images without a tag. Otherwise all images that no container uses.
+    /// Whether to prune only untagged images rather than all unused ones.
     pub dangling_only: bool,
-    /// Only images made before.
+    /// Prune only images created before this time.
     pub until: Option<Timestamp>,
-    /// Only images that this accepts.
+    /// Prune only images that match this predicate.
     pub filter: &'a dyn Fn(&Image) -> bool,
 }
 
 impl Store {
-    /// Finds an image by name, by digest, by id or by the beginning of its id.
+    /// Resolves a tag, digest reference, ID or ID prefix to an image ID.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NoSuchImage`] if nothing matches, or [`Error::Ambiguous`] if a prefix matches
+    /// multiple images.
     pub fn resolve(&self, name: &str) -> Result<ImageId> {
         resolve_in(&self.catalog.read(), name)
     }
 
-    /// Finds an image as [`Store::resolve`] does, and returns everything that is known about it.
+    /// Looks up an image like [`Store::resolve`] and returns its details.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `name` is unknown or ambiguous, or the image config is unreadable or invalid.
     pub fn get(&self, name: &str) -> Result<Image> {
         let id = self.resolve(name)?;
         self.image(&id)
     }
 
-    /// The image with this id.
+    /// Returns the details of the image `id`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image does not exist or its config is unreadable or invalid.
     pub fn image(&self, id: &ImageId) -> Result<Image> {
         let state = self.catalog.read();
         let record = state.images.get(&id.digest()).cloned();
@@ -181,17 +194,17 @@ impl Store {
         Ok((config, raw))
     }
 
-    /// All images, newest first. An image with an unreadable configuration is left out and logged.
+    /// Lists all images, newest first. Images with an unreadable config are logged and skipped.
     pub fn list(&self) -> Vec<Summary> {
         let ids: Vec<Digest> = self.catalog.read().images.keys().copied().collect();
         let mut list = Vec::with_capacity(ids.len());
         for id in ids {
             match self.image(&ImageId::new(id)) {
                 Ok(image) => list.push(self.summary(image)),
-                // Removed since.
+                // The image was removed concurrently.
                 Err(Error::NoSuchImage(_)) => {}
                 Err(error) => {
-                    tracing::error!(image = %id, error = gantry_model::error::chain(&error), "an image can't be listed")
+                    tracing::error!(image = %id, error = gantry_model::error::chain(&error), "omitting an unreadable image from the list")
                 }
             }
         }
@@ -215,7 +228,7 @@ impl Store {
         }
     }
 
-    /// For each image, the bytes in those of its layers that another image has, too.
+    /// Returns, for each image, the size in bytes of the layers that it shares with other images.
     pub fn shared_sizes(&self) -> BTreeMap<ImageId, u64> {
         let state = self.catalog.read();
         let chains: Vec<_> =
@@ -227,7 +240,11 @@ impl Store {
         chains.iter().map(|(id, chain)| (*id, chain.iter().filter_map(size).sum())).collect()
     }
 
-    /// How an image was built, newest step first.
+    /// Returns an image's build history, newest entry first.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `name` is unknown or ambiguous, or the image config is unreadable or invalid.
     pub fn history(&self, name: &str) -> Result<Vec<HistoryEntry>> {
         let image = self.get(name)?;
         let state = self.catalog.read();
@@ -254,7 +271,12 @@ impl Store {
         Ok(entries)
     }
 
-    /// Gives an image a name. A name that another image had moves.
+    /// Tags an image, moving the tag if another image has it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `target` contains a digest, the image is unknown or ambiguous, or the catalog cannot be
+    /// written.
     pub fn tag(&self, name_or_id: &str, target: &Reference) -> Result<ImageId> {
         if target.digest().is_some() {
             return Err(Error::TagWithDigest(target.familiar()));
@@ -269,8 +291,12 @@ impl Store {
         })
     }
 
-    /// Gives an image the names that it has in another engine: tags, and the digests under which a registry has it. The caller
-    /// vouches for these, because the manifests are not here. Blocks on the disk.
+    /// Assigns the tags and digest references that an image has in another engine, and blocks until they are
+    /// durable. The digests are not verified, because their manifests are not available locally.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image does not exist or the catalog cannot be written or flushed.
     pub fn name_as(&self, image: &ImageId, names: &[Reference]) -> Result<()> {
         for name in names.iter().filter(|name| self.resolve(&name.to_string()).ok() != Some(*image)) {
             let Some(digest) = name.digest() else {
@@ -285,11 +311,16 @@ impl Store {
         self.flush()
     }
 
-    /// Removes a name, and also the image if that was its last one (`docker rmi`). If containers use the
-    /// image, it stays, or the removal is refused, as with Docker. Blocks on the disk.
+    /// Removes a reference, and deletes the image if that was its last one (`docker rmi`). Follows Docker's
+    /// rules for images that containers use. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NameInUse`] or [`Error::ImageInUse`] on a conflict. Also fails if `name` is unknown
+    /// or ambiguous, or the catalog or files cannot be updated.
     pub fn remove(self: &Arc<Self>, name: &str, force: bool, in_use: InUse<'_>) -> Result<Vec<Removed>> {
         let before = self.catalog.read().layers.clone();
-        // Asked outside the change, because the answer comes from code that may read the store itself.
+        // Call `in_use` outside the catalog change, because the callback may read the store.
         let image = self.resolve(name)?;
         let images = {
             let state = self.catalog.read();
@@ -314,12 +345,16 @@ impl Store {
         Ok(removed)
     }
 
-    /// Removes images that no container uses. Blocks on the disk.
+    /// Removes the unused images that match `options`. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the catalog cannot be written or files cannot be removed.
     pub fn prune(self: &Arc<Self>, options: PruneOptions<'_>, in_use: InUse<'_>) -> Result<Pruned> {
         let mut pruned = Pruned::default();
         let before = self.catalog.read().layers.clone();
         let mut ids: Vec<ImageId> = self.catalog.read().images.keys().copied().map(ImageId::new).collect();
-        // An image for another platform goes after the one that its names lead to, and only with it.
+        // Platform variants are removed only after their default image has been.
         ids.sort_by_key(|id| self.catalog.read().names_beside(id).next().is_some());
         for id in ids {
             let family = self.catalog.read().family(&id);
@@ -332,7 +367,7 @@ impl Store {
                 continue;
             }
             self.catalog.change(|state| {
-                // Meanwhile the image may have got a name or a container.
+                // The image may have been tagged or used since the check above.
                 let named = options.dangling_only && !names_of(state, &id).0.is_empty()
                     || state.names_beside(&id).next().is_some();
                 let used = state.containers.values().any(|container| container.uses(&id));
@@ -355,13 +390,13 @@ impl Store {
         Ok(pruned)
     }
 
-    /// Bytes of files in all layers, each counted once (`docker system df`).
+    /// Returns the total size of all unique layers in bytes (`docker system df`).
     pub fn layers_size(&self) -> u64 {
         self.catalog.read().layers.values().map(|layer| layer.size).sum()
     }
 }
 
-/// The changes that put a name on an image.
+/// Returns the catalog changes that tag an image.
 pub(crate) fn tag_changes(state: &State, name: Reference, image: ImageId) -> Vec<Change> {
     let mut changes = lead(state, &name, &[image]);
     if let Some(record) = state.images.get(&image.digest()) {
@@ -375,14 +410,14 @@ fn size_of(state: &State, record: &ImageRecord) -> u64 {
     record.chain().iter().filter_map(|chain| state.layers.get(chain)).map(|layer| layer.size).sum()
 }
 
-/// All names of an image, also those that lead to it for its platform only.
+/// Iterates over an image's references, including those for which it is a non-default platform variant.
 fn whole_names<'a>(state: &'a State, id: &'a ImageId) -> impl Iterator<Item = &'a Reference> {
     let tags = state.tags.iter().filter(move |(_, image)| *image == id).map(|(name, _)| name);
     let pins = state.pins.iter().filter(move |(_, pin)| pin.image == *id).map(|(name, _)| name);
     tags.chain(pins).chain(state.names_beside(id))
 }
 
-/// An image's names with a tag, and those with a digest.
+/// Returns an image's tags and its digest references.
 fn names_of(state: &State, id: &ImageId) -> (Vec<String>, Vec<String>) {
     let (mut tagged, mut pinned) = (Vec::new(), Vec::new());
     for name in whole_names(state, id) {
@@ -401,7 +436,8 @@ fn resolve_in(state: &State, name: &str) -> Result<ImageId> {
         let found = match reference.digest() {
             Some(digest) => {
                 let pin = state.pins.get(&reference.with_digest(digest)).map(|pin| pin.image);
-                // A digest may also be the id of an image, but only of one of this repository. Another would pass for it.
+                // The digest may also be an image ID. Require the same repository so that another image
+                // cannot impersonate it.
                 let is_of_repository =
                     |id: &ImageId| whole_names(state, id).any(|name| name.name() == reference.name());
                 pin.or_else(|| Some(ImageId::new(digest)).filter(is_of_repository))
@@ -423,7 +459,7 @@ fn resolve_in(state: &State, name: &str) -> Result<ImageId> {
     }
 }
 
-/// What a removal will do.
+/// The planned effects of a removal.
 struct Removal {
     changes: Vec<Change>,
     removed: Vec<Removed>,
@@ -438,8 +474,7 @@ impl Removal {
         self.deletes = true;
     }
 
-    /// Deletes the images for other platforms that have lost their last name. One that a container uses stays, without a
-    /// name.
+    /// Deletes platform variants that lost their last name. Variants used by a container are kept untagged.
     fn delete_others(&mut self, state: &State) {
         let gone = std::mem::take(&mut self.untagged);
         let others = gone.iter().filter_map(|name| state.others.get(name)).flatten().copied();
@@ -467,8 +502,8 @@ impl Removal {
     }
 }
 
-/// The users, including those that appeared after the question: a container takes its root before anybody
-/// else knows it.
+/// Adds the containers missing from `users`: a new container has a root file system before the caller knows
+/// about it.
 fn with_newcomers(state: &State, image: ImageId, users: &[ContainerUse]) -> Vec<ContainerUse> {
     let roots = state.containers.iter().filter(|(_, root)| root.uses(&image));
     let newcomers = roots
@@ -478,8 +513,8 @@ fn with_newcomers(state: &State, image: ImageId, users: &[ContainerUse]) -> Vec<
     users.iter().cloned().chain(newcomers).collect()
 }
 
-/// Docker's rules: the given name is removed. The image is removed with its last name, unless something uses
-/// it.
+/// Plans a removal by Docker's rules: remove the given name, and delete the image with its last name unless
+/// it is in use.
 fn plan_removal(
     state: &State,
     name: &str,
@@ -512,7 +547,7 @@ fn plan_removal(
             });
         }
         plan.untag(&given);
-        // Names with a digest are removed with the last tag of their repository.
+        // Digest references are removed with the last tag of their repository.
         let repository = given.repository();
         if given.digest().is_none()
             && !names.iter().any(|n| n.repository() == repository && n.digest().is_none())
@@ -524,13 +559,12 @@ fn plan_removal(
                 plan.untag(&orphan);
             }
         }
-        // When it is removed by name, an image goes only with its last name. An image in use stays, without a
-        // name.
+        // Keep the image if it has other names or is in use.
         if !names.is_empty() || conflict(image, false, force, users).is_some() {
             return Ok(plan);
         }
     } else {
-        // Names that lead to it for its platform only lose it, too.
+        // Also detach the image from names for which it is a non-default platform variant.
         let beside: BTreeSet<Reference> = state.names_beside(&image).cloned().collect();
         let all: BTreeSet<Reference> = names.union(&beside).cloned().collect();
         let several = !all.is_empty() && !is_single(&all);
@@ -548,7 +582,7 @@ fn plan_removal(
     Ok(plan)
 }
 
-/// Whether the names are at most one tag, in one repository.
+/// Returns whether `names` spans at most one repository and one tag.
 fn is_single(names: &BTreeSet<Reference>) -> bool {
     let repositories: BTreeSet<String> = names.iter().map(Reference::name).collect();
     repositories.len() <= 1 && names.iter().filter(|name| name.digest().is_none()).count() <= 1

@@ -1,9 +1,8 @@
-//! If a layer has files in a folder but no entry for the folder, the folder's owner, mode, times and
-//! attributes come from the layers below.
+//! Inherits the owner, mode, times and xattrs of implied directories from lower layers.
 //!
-//! Layers are unpacked in any order. So the folders are listed in a file beside them (`layers/<chain
-//! id>/implied`) until all layers below exist. No image is recorded before this is done. If the process dies
-//! in between, the work is repeated.
+//! A directory is implied if a layer has files in it but no entry for it. Layers are unpacked in any order,
+//! so these directories are listed in `layers/<chain id>/implied` until all lower layers exist. An image is
+//! recorded only after this step, which is repeated after a crash.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -20,16 +19,15 @@ use crate::content::sync_dir;
 use crate::error::{Error, Result};
 use crate::store::{IMPLIED_DIRS_FILE, Store};
 
-/// Gives the folders their attributes. `diff` is the layer that implies them, and `lowers` are those below,
-/// topmost first.
+/// Copies the attributes of the `implied` directories from `lowers` (topmost first) to the layer `diff`.
 pub(crate) fn inherit(diff: &Path, implied: &BTreeSet<PathBuf>, lowers: &[PathBuf]) -> Result<()> {
     let failed = |error: RootError| {
-        Error::archive_because("take over a folder from the layers below", "file system refused", error)
+        Error::archive_because("inherit directory attributes from lower layers", "file system error", error)
     };
     let layer = Root::open(diff).map_err(failed)?;
     let lowers = lowers.iter().map(Root::open).collect::<std::result::Result<Vec<_>, _>>().map_err(failed)?;
     for path in implied {
-        // A whiteout of this layer is not a folder of its own, whatever its name.
+        // An opaque directory hides the lower layers, so there is nothing to inherit.
         let hidden = path.ancestors().any(|part| !part.as_os_str().is_empty() && is_opaque(&layer, part));
         if hidden {
             continue;
@@ -42,7 +40,7 @@ pub(crate) fn inherit(diff: &Path, implied: &BTreeSet<PathBuf>, lowers: &[PathBu
     Ok(())
 }
 
-/// Owner, then attributes (access lists among them), then the mode, then the times.
+/// Copies the owner, xattrs (including ACLs), mode and times, in that order.
 fn copy_attributes(from: &Root, to: &Root, path: &Path) -> std::result::Result<(), RootError> {
     let stat = from.stat(path, Links::Keep)?;
     to.chown(path, Links::Keep, Owner { uid: Some(stat.st_uid), gid: Some(stat.st_gid) })?;
@@ -59,8 +57,7 @@ fn copy_attributes(from: &Root, to: &Root, path: &Path) -> std::result::Result<(
 }
 
 impl Store {
-    /// Completes the layers of a chain (lowest first) that were unpacked before those below them. All layers
-    /// must exist.
+    /// Resolves the implied directories of every layer in `chain`, base layer first. All layers must exist.
     pub(crate) fn complete_layers(&self, chain: &[Digest]) -> Result<()> {
         for (index, id) in chain.iter().enumerate() {
             let dir = self.layer_dir(id);
@@ -76,7 +73,7 @@ impl Store {
                 inherit(&self.layer_diff(id), &implied, &self.lowers(&chain[..index]))?;
             }
             match std::fs::remove_file(&list) {
-                // Another image with the same layers was faster.
+                // A concurrent operation already completed this layer.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 other => other.map_err(Error::io("remove", &list))?,
             }

@@ -1,9 +1,9 @@
-//! A layer is unpacked in one pass. One thread reads, hashes, stores and decompresses; another hashes and
-//! extracts the tar.
+//! Single-pass layer unpacking. One thread reads, hashes, stores and decompresses the blob, while another
+//! hashes and extracts the tar.
 //!
-//! Gzip is the slowest part and has the first thread nearly to itself. Without it, that thread hashes the tar.
-//! The channel between the two is bounded
-//! and its buffers are reused, so a few megabytes of memory are enough for a layer of any size.
+//! Decompression is the bottleneck; for uncompressed input, the first thread hashes the tar instead. The
+//! threads share a bounded channel with recycled buffers, so a layer of any size needs only a few megabytes
+//! of memory.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -23,67 +23,73 @@ use crate::unpack::{Limits, UnpackError, Unpacked, Whiteouts, unpack};
 const CHUNK_SIZE: usize = 256 * 1024;
 const QUEUE_DEPTH: usize = 8;
 
-/// A layer that can't be unpacked.
+/// An error unpacking or verifying a layer.
 #[derive(Debug, thiserror::Error)]
 pub enum LayerError {
-    /// The archive is invalid, or the file system refused it.
-    #[error("unpack layer")]
+    /// The archive is invalid or could not be extracted.
+    #[error("failed to unpack layer")]
     Unpack(#[source] UnpackError),
-    /// The packed bytes could not be read or decompressed.
-    #[error("read layer")]
+    /// The blob could not be read or decompressed.
+    #[error("failed to read layer")]
     Read(#[source] io::Error),
-    /// The blob is not what it should be.
-    #[error("store layer")]
+    /// The blob failed verification or could not be committed.
+    #[error("failed to store layer")]
     Content(#[source] ContentError),
-    /// The plain tar does not have the digest in the configuration.
+    /// The uncompressed tar does not match the diff ID in the image config.
     #[error("layer does not match its configuration: expected diff id {expected}, got {actual}")]
     WrongDiffId {
-        /// What the configuration names.
+        /// The diff ID in the image config.
         expected: Digest,
-        /// What it is.
+        /// The computed diff ID.
         actual: Digest,
     },
-    /// A decompression bomb.
-    #[error("layer expands to more than {0} times its packed size")]
+    /// The layer exceeds this compression ratio, which indicates a decompression bomb.
+    #[error("layer expands to more than {0} times its compressed size")]
     Bomb(u64),
-    /// The folder to unpack into can't be used.
-    #[error("open {}", path.display())]
+    /// The target directory could not be opened.
+    #[error("failed to open {}", path.display())]
     Dir {
-        /// The folder.
+        /// The target directory.
         path: std::path::PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
 }
 
-/// What came out of a layer.
+/// The result of unpacking a layer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnpackedLayer {
-    /// Digest of the plain tar.
+    /// Digest of the uncompressed tar.
     pub diff_id: Digest,
-    /// Size of the plain tar.
+    /// Size of the uncompressed tar in bytes.
     pub tar_size: u64,
-    /// How the packed form was compressed.
+    /// The detected compression format.
     pub compression: Compression,
-    /// Entries and bytes.
+    /// Summary of the extracted entries.
     pub content: Unpacked,
 }
 
-/// What a layer is checked against.
+/// Values to verify a layer against. `None` skips that check.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Expected {
-    /// Digest of the packed bytes.
+    /// Digest of the compressed blob.
     pub digest: Option<Digest>,
-    /// Their number.
+    /// Size of the compressed blob in bytes.
     pub size: Option<u64>,
-    /// Digest of the plain tar.
+    /// Digest of the uncompressed tar.
     pub diff_id: Option<Digest>,
 }
 
-/// Reads a packed layer from `source`, unpacks it into the folder `target`, and stores the packed bytes
-/// through `ingest`. The ingest may already hold the first part, which `source` then repeats. Everything is
-/// verified before the blob is committed. After an error the caller must discard the target.
+/// Unpacks the layer from `source` into `target` and stores its blob through `ingest`.
+///
+/// `source` must start at the beginning of the blob, even if `ingest` already holds a prefix. The blob is
+/// committed only after verification.
+///
+/// # Errors
+///
+/// Fails if the layer cannot be read, extracted or stored, exceeds `limits`, or does not match `expected`.
+/// The caller must then discard `target`.
 pub fn take_layer(
     source: impl Read + Send,
     ingest: Option<Ingest>,
@@ -106,7 +112,7 @@ pub fn take_layer(
     Ok((layer, stored))
 }
 
-/// Unpacks a plain tar into the folder `target`, and leaves its skeleton beside that. Nothing else is stored.
+/// Unpacks an uncompressed tar into `target`, saving tar-split metadata instead of a blob.
 pub(crate) fn take_plain(
     source: impl Read + Send,
     target: &Path,
@@ -115,7 +121,7 @@ pub(crate) fn take_plain(
     run(source, None, target, limits, Some(tar_split_for(target)?)).map(|(layer, _)| layer)
 }
 
-/// The same for the tar that `write` makes meanwhile. The outer error is that of `write`.
+/// Unpacks like [`take_plain`] while `write` produces the tar. The outer error comes from `write`.
 pub(crate) fn take_written<E>(
     target: &Path,
     limits: &Limits,
@@ -141,8 +147,11 @@ fn open(target: &Path) -> Result<Root, LayerError> {
     Root::open(target).map_err(|error| LayerError::Dir { path: target.to_path_buf(), source: error.into() })
 }
 
-/// As [`take_layer`], for a layer that is already unpacked: the packed bytes are stored if they really are
-/// its packed form.
+/// Verifies and stores the blob of an already unpacked layer, without extracting it.
+///
+/// # Errors
+///
+/// Fails if the blob cannot be read, decompressed or stored, exceeds `limits`, or does not match `expected`.
 pub fn store_layer(
     source: impl Read,
     ingest: Ingest,
@@ -187,8 +196,7 @@ fn run<S: Read + Send>(
     let both = unpack_beside(root, limits, tar_split, decoder.compression(), |out| {
         expand(decoder, limits, |piece| out.pass(piece).map_err(|_| DecompressError::ReceiverGone))
     });
-    // When unpacking fails, the sending side stops for that reason. When reading fails, the archive only
-    // looks truncated. Either way, the user needs the first cause.
+    // A failure on either thread also fails the other, so report the root cause.
     match both {
         (Err(DecompressError::Bomb(ratio)), _) => Err(LayerError::Bomb(ratio)),
         (Err(DecompressError::Read(source)), _) => Err(LayerError::Read(source)),
@@ -200,7 +208,8 @@ fn run<S: Read + Send>(
     }
 }
 
-/// Unpacks the tar that `feed` gives, on a thread of its own. `compression` is what `feed` has to undo.
+/// Extracts, on a separate thread, the tar that `feed` writes. `compression` is the format that `feed`
+/// decodes.
 fn unpack_beside<T>(
     root: Root,
     limits: &Limits,
@@ -239,7 +248,7 @@ enum DecompressError {
     ReceiverGone,
 }
 
-/// Decompresses the source piece by piece. Each piece is handed over, and an empty buffer comes back.
+/// Decompresses the source in chunks. `take` consumes each chunk and returns a buffer for reuse.
 fn expand<S: Read>(
     mut decoder: Decoder<Tee<S>>,
     limits: &Limits,
@@ -270,8 +279,7 @@ fn expand<S: Read>(
     }
 }
 
-/// Passes bytes through, and stores them on the way. Bytes that the store already has are only passed
-/// through.
+/// A reader that copies its data into an ingest, skipping the prefix that is already stored.
 struct Tee<S> {
     source: S,
     ingest: Option<Ingest>,
@@ -291,35 +299,39 @@ impl<S: Read> Read for Tee<S> {
     }
 }
 
-/// The bytes that were inspected, followed by the rest.
+/// A reader that replays the magic bytes before the rest of the source.
 type PeekedReader<S> = BufReader<io::Chain<io::Cursor<Vec<u8>>, S>>;
 
-/// The most memory for one xz stream, in KiB. `xz -9` needs 65 MiB, but a hostile header may ask for 4 GiB.
+/// Memory limit per xz stream in KiB. `xz -9` needs 65 MiB, but a malicious header can request 4 GiB.
 const MAX_XZ_MEMORY_KIB: u32 = 256 * 1024;
 
-/// Decompresses by what the first bytes are.
+/// A decompressor selected by the stream's magic bytes.
 pub enum Decoder<S: Read> {
-    /// Plain.
+    /// Uncompressed data.
     Plain(PeekedReader<S>),
-    /// Gzip, of any number of members.
+    /// Gzip, including multi-member files.
     Gzip(Box<flate2::bufread::MultiGzDecoder<PeekedReader<S>>>),
     /// Zstandard.
     Zstd(Box<zstd::stream::read::Decoder<'static, PeekedReader<S>>>),
-    /// Xz, of any number of streams.
+    /// Xz, including concatenated streams.
     Xz(Box<lzma_rust2::XzReader<PeekedReader<S>>>),
-    /// Bzip2, of any number of streams.
+    /// Bzip2, including concatenated streams.
     Bzip2(Box<bzip2::bufread::MultiBzDecoder<PeekedReader<S>>>),
 }
 
 impl<S: Read> Decoder<S> {
-    /// Looks at the first bytes of the source.
+    /// Detects the compression format of `source` and creates a decoder for it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the magic bytes cannot be read or the zstd decoder cannot be initialized.
     pub fn new(source: S) -> io::Result<Decoder<S>> {
         let mut source = source;
         let mut start = Vec::new();
-        // One read may give less than the magic number.
+        // A single read may return only part of the magic number.
         source.by_ref().take(Compression::MAGIC_LEN).read_to_end(&mut start)?;
         let compression = Compression::detect(&start);
-        // Only decompressors need a buffer. Plain bytes would just be copied once more.
+        // Buffering uncompressed data would only add a copy.
         let buffer = if compression == Compression::None { 0 } else { CHUNK_SIZE };
         let source = BufReader::with_capacity(buffer, io::Cursor::new(start).chain(source));
         Ok(match compression {
@@ -333,7 +345,7 @@ impl<S: Read> Decoder<S> {
         })
     }
 
-    /// What the first bytes said.
+    /// Returns the detected compression format.
     pub fn compression(&self) -> Compression {
         match self {
             Decoder::Plain(_) => Compression::None,
@@ -385,7 +397,7 @@ impl<S: Read> Read for Decoder<S> {
     }
 }
 
-/// The plain bytes of a stream in any compression. A decompression bomb is refused.
+/// A reader that decompresses any supported format and rejects decompression bombs.
 pub struct DecompressedReader<S: Read> {
     decoder: Decoder<Tee<S>>,
     limits: Limits,
@@ -393,7 +405,11 @@ pub struct DecompressedReader<S: Read> {
 }
 
 impl<S: Read> DecompressedReader<S> {
-    /// Looks at the first bytes of the source.
+    /// Wraps `source`, detecting its compression format.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the magic bytes cannot be read or the zstd decoder cannot be initialized.
     pub fn new(source: S, limits: Limits) -> io::Result<DecompressedReader<S>> {
         let tee = Tee { source, ingest: None, replayed: 0, count: 0 };
         Ok(DecompressedReader { decoder: Decoder::new(tee)?, limits, total: 0 })
@@ -406,25 +422,27 @@ impl<S: Read> Read for DecompressedReader<S> {
         self.total += count as u64;
         if self.limits.is_bomb(self.total, self.decoder.packed_bytes()) {
             let ratio = self.limits.ratio;
-            return Err(io::Error::other(format!("it expands to more than {ratio} times its packed size")));
+            return Err(io::Error::other(format!(
+                "the data expands to more than {ratio} times its compressed size"
+            )));
         }
         Ok(count)
     }
 }
 
-/// The feeding end of the channel. With a hasher, it hashes each piece as it leaves.
+/// The sending end of the chunk channel, with optional hashing.
 struct ChunkWriter {
     outgoing: SyncSender<Vec<u8>>,
     recycled: Receiver<Vec<u8>>,
-    /// What was written and has not left yet.
+    /// Buffered data that has not been sent yet.
     piece: Vec<u8>,
     hasher: Option<Hasher>,
-    /// The tar thread has ended.
+    /// Whether the extraction thread has exited.
     is_cut: bool,
 }
 
 impl ChunkWriter {
-    /// Hands a piece over, and gives a buffer for the next one.
+    /// Sends a chunk and returns a buffer for the next one.
     fn pass(&mut self, piece: Vec<u8>) -> io::Result<Vec<u8>> {
         if let Some(hasher) = &mut self.hasher {
             hasher.update(&piece);
@@ -448,7 +466,7 @@ impl Write for ChunkWriter {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        // An empty piece would look like the end.
+        // An empty chunk would be mistaken for EOF.
         if !self.piece.is_empty() {
             let piece = std::mem::take(&mut self.piece);
             self.piece = self.pass(piece)?;
@@ -458,7 +476,7 @@ impl Write for ChunkWriter {
     }
 }
 
-/// The tar thread's end of the channel. With a hasher, it hashes each piece as it arrives.
+/// The receiving end of the chunk channel, with optional hashing.
 struct ChunkReader {
     incoming: Receiver<Vec<u8>>,
     spent: Sender<Vec<u8>>,
@@ -481,8 +499,7 @@ impl Read for ChunkReader {
 impl BufRead for ChunkReader {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         if self.used == self.piece.len() {
-            // The other side closes the channel at the end of the stream, and also after a failure. Only that
-            // side knows which.
+            // Treat a closed channel as EOF. If the sender failed, it reports the error itself.
             let next = self.incoming.recv().unwrap_or_default();
             let spent = std::mem::replace(&mut self.piece, next);
             if spent.capacity() > 0 {
@@ -502,7 +519,7 @@ impl BufRead for ChunkReader {
     }
 }
 
-/// Makes an unpacked folder durable, with one system call that syncs its whole file system.
+/// Makes a directory tree durable by calling `syncfs` on its file system.
 pub(crate) fn sync_tree(path: &Path) -> Result<(), ContentError> {
     let dir = File::open(path).map_err(crate::content::io_error("open", path))?;
     rustix::fs::syncfs(&dir).map_err(|errno| crate::content::io_error("sync", path)(errno.into()))

@@ -1,11 +1,39 @@
-//! Images of this node: content, layers, pull, push, load and save, and the root file systems of containers.
+//! A node's image store: pull, push, load and save, the build cache, and container root file systems.
 //!
-//! Map, from the bottom up: [`content`] keeps verified blobs. [`tarball`] reads archives, [`unpack`] turns
-//! them into trees, and [`pack`] does the reverse. [`layer`] joins download, hashes and unpacking in one
-//! pass. [`catalog`] records what exists. [`store`] ties them together and collects garbage. [`rootfs`] and
-//! [`changes`] serve containers, and [`steps`] serves builds. [`images`] finds, tags and removes images, and [`client`] speaks to
-//! registries. [`attestation`] keeps what is stated about images, and sends it along. [`signature`] says whether an image
-//! may be pulled. [`eviction`] makes room on the disk.
+//! [`Store`] is the entry point. It owns one directory and returns [`Image`] metadata and the overlayfs
+//! directories of each container ([`Rootfs`]). [`Registries`] configures registry connections.
+//!
+//! # Modules
+//!
+//! - Storage: [`content`] holds verified blobs, [`catalog`] holds the records, and [`store`] combines them
+//!   and collects garbage. [`eviction`] frees disk space.
+//! - Archives: [`tarball`] parses tars, [`unpack`] extracts them, and [`pack`] writes them. [`layer`]
+//!   verifies and unpacks a layer in one pass.
+//! - Images: [`images`] finds, tags and removes images, and [`oci`] defines their documents.
+//! - Registries: [`client`] implements the protocol, [`signature`] enforces the signature policy, and
+//!   [`attestation`] stores and exports provenance and SBOMs.
+//! - Consumers: [`rootfs`] and [`changes`] serve containers, and [`steps`] serves builds.
+//!
+//! # Invariants
+//!
+//! - Files are created before their records and deleted after them, so a crash leaves only garbage.
+//! - Archives and registry responses are untrusted: digests are verified, and extraction cannot write outside
+//!   its root.
+//! - Only one process can open a store at a time.
+//!
+//! # Examples
+//!
+//! Unpacking layers needs privileges to set file owners, but the blob store does not:
+//!
+//! ```
+//! use gantry_images::content::ContentStore;
+//!
+//! let dir = tempfile::tempdir()?;
+//! let blobs = ContentStore::open(dir.path())?;
+//! let digest = blobs.put(b"hello")?;
+//! assert_eq!(blobs.read(&digest, 1024)?, b"hello");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub mod artifact;
 pub mod attestation;

@@ -1,7 +1,7 @@
-//! Loading reads images from an archive: Docker's `docker save` format, an OCI layout, or both in one.
+//! Loads images from a `docker save` archive, an OCI layout, or an archive that is both.
 //!
-//! The archive is read once, in any order. Every file becomes a blob, and at the end the documents say which
-//! of them are images. Files that no image needs are collected afterwards.
+//! The archive is read in one pass, with entries in any order. Every file is stored as a blob, and the images
+//! are then assembled from the manifests. Unreferenced blobs are garbage-collected afterward.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{BufRead, BufReader, Read};
@@ -31,7 +31,7 @@ use crate::tarball::{Kind, TarReader};
 mod legacy;
 
 const OPERATION: &str = "load images from the archive";
-/// The most files in one archive. In the oldest format, an image has three for each layer.
+/// Maximum number of files per archive. The legacy format has three per layer.
 const MAX_FILES: usize = 200_000;
 
 /// The annotations that indexes use to name images.
@@ -41,9 +41,9 @@ const OCI_NAME: &str = "org.opencontainers.image.ref.name";
 /// An image that was loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadedImage {
-    /// The image.
+    /// ID of the loaded image.
     pub image: ImageId,
-    /// The names that it got, in the form that users write.
+    /// The assigned tags in their familiar form.
     pub names: Vec<String>,
 }
 
@@ -59,8 +59,13 @@ pub(crate) struct ArchivedImage {
 }
 
 impl Store {
-    /// Loads all images of an archive, plain or packed with gzip or zstd. With a platform, only the images
-    /// for it. Blocks.
+    /// Loads the images in an optionally compressed archive, restricted to `platform` if given. Performs
+    /// blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the archive is unreadable, malformed, incomplete or exceeds the limits, a layer fails
+    /// verification, no image matches `platform`, or the store cannot be written.
     pub fn load(
         self: &Arc<Self>,
         archive: impl Read,
@@ -83,7 +88,7 @@ impl Store {
         self.unite_loaded(loaded)
     }
 
-    /// Images of one archive that have the same name are one image for several platforms.
+    /// Merges loaded images that share a name into one multi-platform image.
     fn unite_loaded(&self, mut loaded: Vec<LoadedImage>) -> Result<Vec<LoadedImage>> {
         let mut groups: BTreeMap<&str, Vec<ImageId>> = BTreeMap::new();
         for (name, image) in loaded.iter().flat_map(|one| one.names.iter().map(|name| (name, one.image))) {
@@ -98,7 +103,7 @@ impl Store {
         Ok(loaded)
     }
 
-    /// The images of Docker's list; without a platform, those for every platform.
+    /// Loads the images listed in `manifest.json`, optionally filtered by platform.
     fn load_list(
         &self,
         files: &Files,
@@ -124,14 +129,14 @@ impl Store {
         }
     }
 
-    /// The images of an OCI layout without Docker's list: those for the platform, or all.
+    /// Loads the images of an OCI layout that has no `manifest.json`, optionally filtered by platform.
     fn load_layout(&self, manifests: &[IndexEntry], platform: Option<&Platform>) -> Result<Vec<LoadedImage>> {
         let mut complete = Vec::new();
         for entry in manifests {
             complete.extend(self.complete(entry)?);
         }
         if complete.is_empty() {
-            return Err(Error::archive(OPERATION, "none of its images has all its layers in the archive"));
+            return Err(Error::archive(OPERATION, "no image has all its layers in the archive"));
         }
         let others = complete.iter().map(|image| image.platform.to_string()).collect();
         if let Some(wanted) = platform {
@@ -143,10 +148,10 @@ impl Store {
         complete.iter().map(|image| self.load_complete(image)).collect()
     }
 
-    /// Makes a blob of every file.
+    /// Stores every file in the archive as a blob.
     fn take_files(&self, archive: impl Read) -> Result<Files> {
         let failed = |error: Box<dyn std::error::Error + Send + Sync>| {
-            Error::archive_because(OPERATION, "it can't be read", error)
+            Error::archive_because(OPERATION, "the archive is unreadable", error)
         };
         let plain = DecompressedReader::new(archive, self.limits).map_err(|error| failed(error.into()))?;
         let mut reader = TarReader::new(BufReader::with_capacity(256 * 1024, plain));
@@ -197,7 +202,7 @@ impl Store {
         Ok(ingest.commit(None, None)?)
     }
 
-    /// All manifests that the archive's index leads to, with their names in it.
+    /// Returns all manifests reachable from `index.json`, with their names.
     fn index_manifests(&self, files: &Files) -> Result<Vec<IndexEntry>> {
         let Some(text) = files.document(self, "index.json")? else { return Ok(Vec::new()) };
         let mut found = Vec::new();
@@ -232,11 +237,11 @@ impl Store {
     ) -> Result<LoadedImage> {
         let names = image.repo_tags.iter().map(|tag| {
             let name = Reference::parse(tag)?;
-            // The archive may lie about the image's digest, so it is computed.
+            // Reject digest references: a digest claimed by the archive cannot be trusted.
             if name.digest().is_some() { Err(Error::TagWithDigest(tag.clone())) } else { Ok(name) }
         });
         let names: Vec<Reference> = names.collect::<Result<_>>()?;
-        // What is missing may be here already; see `Store::save_as`.
+        // The archive may omit layers that this store already has; see `Store::save_as`.
         let blobs: Vec<Option<StoredBlob>> = image.layers.iter().map(|path| files.find(path)).collect();
         let chains = chain_ids(&self.config_document(&config.digest)?.rootfs.diff_ids);
         for ((path, blob), chain) in image.layers.iter().zip(&blobs).zip(chains) {
@@ -244,8 +249,7 @@ impl Store {
                 return Err(missing(path));
             }
         }
-        // The manifest that the image was pulled with, if the archive has it in full. Then the digest stays
-        // the same.
+        // Prefer the original manifest if all its blobs are present, to preserve the digest.
         let original = known.iter().find(|entry| {
             entry.manifest.config.digest == config.digest
                 && entry.manifest.layers.iter().all(|layer| self.content.has(&layer.digest))
@@ -264,8 +268,8 @@ impl Store {
         }
     }
 
-    /// An image of an OCI layout, if all its parts are there. Images for other platforms, whose layers were
-    /// left out, and attestations are skipped.
+    /// Returns the image if all its blobs are present. Returns `None` for attestations and for platforms
+    /// whose layers were omitted.
     fn complete<'a>(&self, entry: &'a IndexEntry) -> Result<Option<CompleteImage<'a>>> {
         let manifest = &entry.manifest;
         if manifest.check_is_image().is_err() {
@@ -305,14 +309,19 @@ impl Store {
         let document = self.config_document(&config.digest)?;
         let diff_ids = &document.rootfs.diff_ids;
         if diff_ids.len() != blobs.len() || blobs.len() > MAX_LAYERS {
-            let what = format!("an image has {} layers, its configuration {}", blobs.len(), diff_ids.len());
+            let what = format!(
+                "invalid layer count: {} in the manifest, {} in the image configuration",
+                blobs.len(),
+                diff_ids.len()
+            );
             return Err(Error::archive(OPERATION, what));
         }
         let mut layers = Vec::new();
         for ((blob, diff_id), chain) in blobs.iter().zip(diff_ids).zip(chain_ids(diff_ids)) {
             let Some(blob) = blob else {
                 layers.push(
-                    self.known_layer(&chain).ok_or_else(|| Error::archive(OPERATION, "it lacks a layer"))?,
+                    self.known_layer(&chain)
+                        .ok_or_else(|| Error::archive(OPERATION, "a layer is missing"))?,
                 );
                 continue;
             };
@@ -349,12 +358,12 @@ impl Store {
         Ok(LoadedImage { image, names: shown })
     }
 
-    /// The chain ids of all layers of images here.
+    /// Returns the chain IDs of all layers of local images.
     pub fn known_chains(&self) -> BTreeSet<Digest> {
         self.catalog.read().images.values().flat_map(ImageRecord::chain).collect()
     }
 
-    /// A layer of any image here.
+    /// Finds a layer by chain ID in any local image.
     fn known_layer(&self, chain: &Digest) -> Option<LayerRef> {
         let state = self.catalog.read();
         state.images.values().find_map(|record| {
@@ -363,7 +372,8 @@ impl Store {
         })
     }
 
-    /// Unpacks a layer. A plain tar is compressed, unless a manifest names it as it is.
+    /// Unpacks a layer. An uncompressed tar is stored compressed, unless `keep` indicates that a manifest
+    /// references the blob.
     fn load_layer(
         &self,
         blob: &Descriptor,
@@ -393,7 +403,7 @@ impl Store {
             self.check_diff_id(&blob.digest, diff_id)?;
         }
         let mut blob = blob.clone();
-        // Left out, or never known.
+        // The descriptor may omit the size.
         blob.size = self.content.size(&blob.digest)?;
         if blob.media_type.is_empty() {
             blob.media_type = compression.layer_media_type().unwrap_or_default().to_owned();
@@ -401,8 +411,8 @@ impl Store {
         Ok(LayerRef { blob, diff_id: *diff_id })
     }
 
-    /// The layer is already unpacked, but it is not yet verified that this blob is really its packed form.
-    /// Blocks.
+    /// Verifies that a blob decompresses to the diff ID `expected`, without extracting it. Performs blocking
+    /// I/O.
     pub(crate) fn check_diff_id(&self, blob: &Digest, expected: &Digest) -> Result<()> {
         let path = self.content.path(blob);
         let mut reader = DecompressedReader::new(self.content.open_blob(blob)?, self.limits)
@@ -425,7 +435,7 @@ impl Store {
     }
 }
 
-/// An image of an OCI layout that has all its parts.
+/// An image in an OCI layout whose blobs are all present.
 struct CompleteImage<'a> {
     entry: &'a IndexEntry,
     config: StoredBlob,
@@ -447,10 +457,10 @@ fn check_size(what: &str, named: &Descriptor, found: u64) -> Result<()> {
         return Ok(());
     }
     let Descriptor { digest, size, .. } = named;
-    Err(Error::archive(OPERATION, format!("{what}, {digest}, has {found} bytes instead of {size}")))
+    Err(Error::archive(OPERATION, format!("{what} ({digest}) has {found} bytes instead of {size}")))
 }
 
-/// What tells an index from a manifest.
+/// The fields that distinguish an index from a manifest.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct ManifestProbe {
@@ -458,22 +468,23 @@ struct ManifestProbe {
     config: Option<json::Value>,
 }
 
-/// A manifest that the archive's index leads to.
+/// A manifest reachable from the archive's index.
 struct IndexEntry {
     descriptor: Descriptor,
     manifest: Manifest,
     name: Option<String>,
 }
 
-/// The name in an index entry. containerd writes the whole name; others write only a tag, or a whole name.
+/// Returns the image name in an index entry. containerd writes the full name, while other tools may write
+/// only a tag.
 fn name_of(entry: &Descriptor) -> Option<String> {
     let annotations = entry.annotations.as_ref()?;
     let name = annotations.get(CONTAINERD_NAME).or_else(|| annotations.get(OCI_NAME))?;
-    // A tag alone names no repository.
+    // A bare tag does not identify a repository.
     (annotations.contains_key(CONTAINERD_NAME) || name.contains([':', '/'])).then(|| name.clone())
 }
 
-/// The files of an archive by their paths in it.
+/// An archive's files and links, keyed by path.
 #[derive(Default)]
 struct Files {
     blobs: HashMap<String, StoredBlob>,
@@ -487,7 +498,7 @@ impl Files {
 
     fn find(&self, path: &str) -> Option<StoredBlob> {
         let mut path = clean(path.as_bytes());
-        // Links of links; more than this is a loop.
+        // Limit the link depth to break cycles.
         for _ in 0..16 {
             if let Some(found) = self.blobs.get(&path) {
                 return Some(*found);
@@ -503,7 +514,7 @@ impl Files {
     }
 }
 
-/// The path in its canonical spelling. It serves only as a key, never as a path of this host.
+/// Normalizes an archive path for use as a map key. It is never used as a host path.
 fn clean(path: &[u8]) -> String {
     let text = String::from_utf8_lossy(path);
     let mut parts: Vec<&str> = Vec::new();

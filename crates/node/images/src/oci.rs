@@ -1,9 +1,8 @@
-//! The documents of an image: descriptor, manifest, index and configuration, as OCI and Docker schema 2 write
-//! them.
+//! OCI and Docker schema 2 document types: descriptor, manifest, index and image config.
 //!
-//! The bytes of a document are its identity. These types are views of them, and are serialised only for new
-//! images. Tools write these documents in many ways and test them with Docker and its relatives, so [`read`]
-//! accepts what Go accepts.
+//! A document is identified by its exact bytes, so these types are serialized only for new images.
+//! Third-party tools are usually tested only against Go implementations, so [`read`] is as lenient as Go's
+//! JSON decoder.
 
 use std::collections::BTreeMap;
 
@@ -14,40 +13,44 @@ use gantry_model::platform::Platform;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// OCI image index.
+/// Media type of an OCI image index.
 pub const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
-/// OCI image manifest.
+/// Media type of an OCI image manifest.
 pub const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
-/// OCI image configuration.
+/// Media type of an OCI image config.
 pub const OCI_CONFIG: &str = "application/vnd.oci.image.config.v1+json";
-/// OCI layer, plain tar.
+/// Media type of an uncompressed OCI layer.
 pub const OCI_LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
-/// OCI layer, gzip.
+/// Media type of a gzip-compressed OCI layer.
 pub const OCI_LAYER_GZIP: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
-/// OCI layer, zstd.
+/// Media type of a zstd-compressed OCI layer.
 pub const OCI_LAYER_ZSTD: &str = "application/vnd.oci.image.layer.v1.tar+zstd";
-/// Docker's multi-platform list.
+/// Media type of a Docker manifest list.
 pub const DOCKER_INDEX: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
-/// Docker's manifest, schema 2.
+/// Media type of a Docker schema 2 manifest.
 pub const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
-/// Docker's image configuration.
+/// Media type of a Docker image config.
 pub const DOCKER_CONFIG: &str = "application/vnd.docker.container.image.v1+json";
-/// Docker's layer, gzip.
+/// Media type of a gzip-compressed Docker layer.
 pub const DOCKER_LAYER_GZIP: &str = "application/vnd.docker.image.rootfs.diff.tar.gzip";
 
 /// The largest accepted manifest or index (by the distribution specification, registries must accept 4 MiB).
 pub const MAX_MANIFEST: u64 = 4 * 1024 * 1024;
 /// The largest accepted image configuration.
 pub const MAX_CONFIG: u64 = 8 * 1024 * 1024;
-/// The most layers that an image may have. overlayfs itself stops at 500.
+/// Maximum number of layers per image, which is overlayfs's limit.
 pub const MAX_LAYERS: usize = 500;
 
-/// Reads a document of an image.
+/// Parses a manifest, index or config as leniently as Go does.
+///
+/// # Errors
+///
+/// Fails if `text` is not valid JSON or does not match the structure of `T`.
 pub fn read<T: DeserializeOwned>(text: &[u8]) -> Result<T, json::Error> {
     json::from_slice(text)
 }
 
-/// Names content: media type, digest and size.
+/// An OCI content descriptor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Descriptor {
@@ -59,35 +62,35 @@ pub struct Descriptor {
     /// Size of the content in bytes; 0 if it was left out.
     #[serde(default)]
     pub size: u64,
-    /// Platform, in an index.
+    /// The manifest's platform; set only in index entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub platform: Option<IndexPlatform>,
-    /// Annotations.
+    /// Arbitrary metadata about the content.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub annotations: Option<BTreeMap<String, String>>,
     /// Media type of the artifact, in a referrers list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub artifact_type: Option<String>,
-    /// Other addresses of the content. Foreign layers, which may not be passed on, are often only there.
+    /// Alternative download URLs, often the only source of a non-distributable layer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub urls: Vec<String>,
 }
 
 impl Descriptor {
-    /// A descriptor without extras.
+    /// Creates a descriptor with only the required fields.
     pub fn new(media_type: &str, digest: Digest, size: u64) -> Descriptor {
         let media_type = media_type.to_owned();
         let (platform, annotations, artifact_type, urls) = Default::default();
         Descriptor { media_type, digest, size, platform, annotations, artifact_type, urls }
     }
 
-    /// Whether it can contain files of a container.
+    /// Returns whether the media type may denote a file system layer.
     fn is_layer(&self) -> bool {
         let kinds = [".layer.", ".rootfs.", "tar", "gzip", "octet-stream"];
         self.media_type.is_empty() || kinds.iter().any(|kind| self.media_type.contains(kind))
     }
 
-    /// Whether it is a layer that registries need not have.
+    /// Returns whether this is a non-distributable (foreign) layer, which registries need not store.
     pub fn is_non_distributable(&self) -> bool {
         self.media_type.contains(".foreign.") || self.media_type.contains(".nondistributable.")
     }
@@ -96,7 +99,7 @@ impl Descriptor {
 /// The platform of a manifest in an index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexPlatform {
-    /// Processor architecture.
+    /// CPU architecture, such as `amd64`.
     #[serde(default)]
     pub architecture: String,
     /// Operating system.
@@ -108,7 +111,7 @@ pub struct IndexPlatform {
 }
 
 impl IndexPlatform {
-    /// The platform in canonical spelling.
+    /// Returns the normalized platform.
     pub fn normal(&self) -> Platform {
         Platform::new(&self.os, &self.architecture, self.variant.as_deref())
     }
@@ -134,7 +137,7 @@ pub struct Manifest {
     /// Type of the artifact, if this is not an image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub artifact_type: Option<String>,
-    /// The configuration.
+    /// Descriptor of the config blob.
     pub config: Descriptor,
     /// The layers, lowest first.
     #[serde(default)]
@@ -142,7 +145,7 @@ pub struct Manifest {
     /// The manifest that this one refers to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<Descriptor>,
-    /// Annotations.
+    /// Arbitrary metadata about the manifest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub annotations: Option<BTreeMap<String, String>>,
 }
@@ -151,29 +154,33 @@ pub struct Manifest {
 #[derive(Debug, thiserror::Error)]
 pub enum NotAnImage {
     /// The configuration has this media type, which is not that of an image.
-    #[error("it is of an artifact and not of an image: its configuration is {0:?}")]
+    #[error("it describes an artifact, not an image: its configuration is {0:?}")]
     Artifact(String),
     /// A layer is encrypted.
     #[error("layers.{number}: {media_type:?} is encrypted")]
     EncryptedLayer {
         /// The index of the layer.
         number: usize,
-        /// Its media type.
+        /// Media type of the layer.
         media_type: String,
     },
     /// A layer is not a file system layer.
-    #[error("layers.{number}: {media_type:?} is not a layer that a container can have")]
+    #[error("layers.{number}: {media_type:?} is not a file system layer")]
     UnknownLayer {
         /// The index of the layer.
         number: usize,
-        /// Its media type.
+        /// Media type of the layer.
         media_type: String,
     },
 }
 
 impl Manifest {
-    /// Whether a container can be made from it. Artifacts (charts, signatures, attestations) are manifests
-    /// too.
+    /// Checks that the manifest describes a runnable image rather than an artifact such as a chart or
+    /// signature.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the config is not an image config, or a layer is encrypted or not a file system layer.
     pub fn check_is_image(&self) -> Result<(), NotAnImage> {
         let media_type = self.config.media_type.as_str();
         // The last ones are the types that old registries and builders wrote for images.
@@ -208,27 +215,27 @@ pub struct Index {
     /// Type of the artifact, if this is not an image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub artifact_type: Option<String>,
-    /// The manifests.
+    /// Descriptors of the child manifests.
     #[serde(default)]
     pub manifests: Vec<Descriptor>,
     /// The manifest that this one refers to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<Descriptor>,
-    /// Annotations.
+    /// Arbitrary metadata about the index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub annotations: Option<BTreeMap<String, String>>,
 }
 
-/// An image configuration: the program, the platform and the layers.
+/// An image config: container defaults, platform and layers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ImageConfig {
-    /// When the image was made, RFC 3339.
+    /// Creation time in RFC 3339 format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
-    /// Who made it.
+    /// The image's author.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<String>,
-    /// Processor architecture.
+    /// CPU architecture, such as `amd64`.
     #[serde(default)]
     pub architecture: String,
     /// Variant of the architecture.
@@ -240,53 +247,52 @@ pub struct ImageConfig {
     /// Version of the operating system.
     #[serde(default, rename = "os.version", skip_serializing_if = "Option::is_none")]
     pub os_version: Option<String>,
-    /// Features that it needs from the operating system.
+    /// Required operating system features.
     #[serde(default, rename = "os.features", skip_serializing_if = "Option::is_none")]
     pub os_features: Option<Vec<String>>,
-    /// What containers of the image run by default.
+    /// Default settings for the image's containers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config: Option<RunConfig>,
-    /// The layers, as the digests of their plain tars, lowest first.
+    /// The diff IDs of the layers.
     #[serde(default)]
     pub rootfs: RootFs,
-    /// How the layers came about.
+    /// The build history, oldest entry first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<Vec<History>>,
-    /// Docker: comment of the commit.
+    /// The commit message (Docker extension).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
-    /// Docker: version of the builder.
+    /// Version of the builder (Docker extension).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub docker_version: Option<String>,
-    /// Docker: the container that was committed.
+    /// ID of the committed container (Docker extension).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<String>,
-    /// Gantry: the steps that made layers of this image, for builds on other nodes.
+    /// Build cache entries for this image's layers (Gantry extension).
     #[serde(rename = "gantry.cache", default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<Vec<CachedStep>>,
-    /// Gantry: what those steps have read from other stages.
+    /// Inputs that the cached steps read from other stages (Gantry extension).
     #[serde(rename = "gantry.cache.reads", default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reads: StageReads,
 }
 
-/// The digests of files that steps have read from other stages. A key is the digest of which files they were, and of how their
-/// stages are defined.
+/// Content digests of files that build steps read from other stages, keyed by a hash of the file selection
+/// and the stage definitions.
 pub type StageReads = BTreeMap<Digest, Digest>;
 
-/// A step of a build that made one of an image's layers.
+/// A build cache entry for one of an image's layers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CachedStep {
-    /// The digest of all that decides its result.
+    /// The cache key: a digest of all the step's inputs.
     pub key: Digest,
-    /// The place of its layer in the image, from 0.
+    /// Zero-based index of the step's layer in the image.
     pub layer: usize,
-    /// When it ran.
+    /// When the step ran.
     pub created: jiff::Timestamp,
 }
 
 impl ImageConfig {
-    /// The platform in canonical spelling. If the image leaves something out, this host's value is assumed,
-    /// because the image has run somewhere.
+    /// Returns the normalized platform. A missing OS or architecture defaults to the host's.
     pub fn platform(&self) -> Platform {
         let host = Platform::host();
         let or = |own: &str, other: String| if own.is_empty() { other } else { own.to_owned() };
@@ -295,13 +301,13 @@ impl ImageConfig {
     }
 }
 
-/// The layers of an image by the digests of their plain tars.
+/// The `rootfs` section of an image config.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootFs {
     /// Always `layers`.
     #[serde(rename = "type", default = "layers")]
     pub kind: String,
-    /// Digests of the plain tars, lowest first.
+    /// Digests of the uncompressed layer tars, base layer first.
     #[serde(default)]
     pub diff_ids: Vec<Digest>,
 }
@@ -319,28 +325,28 @@ impl Default for RootFs {
 /// One step of an image's history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    /// When, RFC 3339.
+    /// Creation time in RFC 3339 format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
-    /// Who.
+    /// The step's author.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<String>,
-    /// The command.
+    /// The command that the step ran.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_by: Option<String>,
-    /// A comment.
+    /// A free-form comment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
-    /// The step made no layer.
+    /// Whether the step produced no layer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub empty_layer: Option<bool>,
 }
 
-/// The defaults for containers of an image: Docker's container configuration, as far as images contain it.
+/// An image's container defaults: the subset of Docker's container config that images store.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RunConfig {
-    /// User and group.
+    /// The user to run as: `user[:group]`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub user: String,
     /// Ports the image listens on (`80/tcp`).
@@ -349,37 +355,37 @@ pub struct RunConfig {
     /// Environment, `NAME=value`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub env: Option<Vec<String>>,
-    /// Entry point.
+    /// The executable and its fixed arguments.
     #[serde(default, deserialize_with = "one_or_many", skip_serializing_if = "Option::is_none")]
     pub entrypoint: Option<Vec<String>>,
     /// Command, or arguments of the entry point.
     #[serde(default, deserialize_with = "one_or_many", skip_serializing_if = "Option::is_none")]
     pub cmd: Option<Vec<String>>,
-    /// Folders that get an anonymous volume.
+    /// Directories that get an anonymous volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volumes: Option<BTreeMap<String, Empty>>,
     /// Working directory.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub working_dir: String,
-    /// Labels.
+    /// Key-value metadata for the image and its containers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeMap<String, String>>,
-    /// Signal that asks the process to end.
+    /// Signal that stops the container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_signal: Option<String>,
-    /// Seconds to wait after that signal.
+    /// Seconds to wait after the stop signal before killing the container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_timeout: Option<i64>,
-    /// Shell of the shell form of commands.
+    /// Shell that runs shell-form commands.
     #[serde(default, deserialize_with = "one_or_many", skip_serializing_if = "Option::is_none")]
     pub shell: Option<Vec<String>>,
-    /// Docker: health check.
+    /// The health check (Docker extension).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthcheck: Option<Healthcheck>,
-    /// Docker: triggers of builds on this image.
+    /// `ONBUILD` triggers (Docker extension).
     #[serde(default, deserialize_with = "one_or_many", skip_serializing_if = "Option::is_none")]
     pub on_build: Option<Vec<String>>,
-    /// Docker: the command is one escaped line (Windows).
+    /// Whether the command is already escaped as one line (Docker extension for Windows).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub args_escaped: Option<bool>,
 }
@@ -391,43 +397,43 @@ pub struct Healthcheck {
     /// `["NONE"]`, `["CMD", …]` or `["CMD-SHELL", line]`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub test: Option<Vec<String>>,
-    /// Between two checks.
+    /// Time between checks in nanoseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<i64>,
-    /// For one check.
+    /// Time limit per check in nanoseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<i64>,
-    /// Grace at the start.
+    /// Startup grace period in nanoseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_period: Option<i64>,
-    /// Between two checks during the grace.
+    /// Time between checks during the start period, in nanoseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_interval: Option<i64>,
-    /// Failures in a row that make it unhealthy.
+    /// Number of consecutive failures before the container is unhealthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retries: Option<i64>,
 }
 
-/// How a tarball is packed.
+/// The compression format of a tarball.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// Plain tar.
+    /// Uncompressed.
     None,
-    /// Gzip, of one or several members.
+    /// Gzip, including multi-member files.
     Gzip,
     /// Zstandard.
     Zstd,
     /// Xz, which distributions use for their root file systems. Layers are never compressed with it.
     Xz,
-    /// Bzip2, for the older ones of these.
+    /// Bzip2, used by older root file system tarballs.
     Bzip2,
 }
 
 impl Compression {
-    /// How many bytes at the start tell.
+    /// Number of leading bytes needed to detect the format.
     pub const MAGIC_LEN: u64 = 10;
 
-    /// The format according to the first bytes. Media types are wrong too often to be trusted.
+    /// Detects the format from its magic bytes. Media types are wrong too often to be trusted.
     pub fn detect(start: &[u8]) -> Compression {
         match start {
             [0x1f, 0x8b, ..] => Compression::Gzip,
@@ -435,15 +441,15 @@ impl Compression {
             // A zstd stream may open with a skippable frame (RFC 8878, 3.1.2).
             [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Compression::Zstd,
             [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Compression::Xz,
-            // Includes the mark of the first block or of the end, because a tarball may begin with a file
-            // name such as `BZh1`.
+            // Also match the block or end-of-stream magic, because a tarball may begin with a file name such
+            // as `BZh1`.
             [b'B', b'Z', b'h', b'1'..=b'9', 0x31, 0x41, 0x59, 0x26, 0x53, 0x59, ..]
             | [b'B', b'Z', b'h', b'1'..=b'9', 0x17, 0x72, 0x45, 0x38, 0x50, 0x90, ..] => Compression::Bzip2,
             _ => Compression::None,
         }
     }
 
-    /// The OCI media type of a layer in this compression, if layers may have it.
+    /// Returns the OCI layer media type for this format, or `None` if layers cannot use it.
     pub fn layer_media_type(self) -> Option<&'static str> {
         match self {
             Compression::None => Some(OCI_LAYER),
@@ -454,8 +460,8 @@ impl Compression {
     }
 }
 
-/// The chain ids of a stack of layers. Each one identifies a layer together with all layers below it (OCI
-/// image specification, config).
+/// Computes the chain IDs of a layer stack. Each identifies a layer together with all layers below it (OCI
+/// image config specification).
 pub fn chain_ids(diff_ids: &[Digest]) -> Vec<Digest> {
     let mut chain: Vec<Digest> = Vec::with_capacity(diff_ids.len());
     for diff_id in diff_ids {
@@ -468,7 +474,7 @@ pub fn chain_ids(diff_ids: &[Digest]) -> Vec<Digest> {
     chain
 }
 
-/// Whether a media type is one of an index.
+/// Returns whether a media type denotes an OCI index or Docker manifest list.
 pub fn is_index(media_type: &str) -> bool {
     matches!(media_type, OCI_INDEX | DOCKER_INDEX)
 }

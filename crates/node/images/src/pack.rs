@@ -1,7 +1,7 @@
-//! Packing writes a file tree as a tarball: sorted, in POSIX format, with PAX records if ustar is too small.
+//! Writes a file tree as a sorted POSIX tarball, using PAX records where ustar fields are too small.
 //!
-//! The tree may belong to a container, and may change while it is read. So every access stays beneath its
-//! root. If a file shrinks or grows meanwhile, it is padded or cut to the size that its header announced.
+//! The tree may belong to a running container, so every access is confined to its root. A file that changes
+//! size while it is read is padded or truncated to the size in its header.
 
 mod parallel;
 mod reassemble;
@@ -22,23 +22,23 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 use self::parallel::in_order;
 use crate::unpack::{OPAQUE, WHITEOUT, Whiteouts, is_overlay_whiteout, opaque_mark};
 
-/// A tree that can't be packed.
+/// An error writing a tree as a tarball.
 #[derive(Debug, thiserror::Error)]
 pub enum PackError {
     /// The tree can't be read.
     #[error(transparent)]
     Root(#[from] RootError),
     /// A file can't be read.
-    #[error("read {}", path.display())]
+    #[error("failed to read {}", path.display())]
     Read {
-        /// The file, beneath the root.
+        /// Path of the file, relative to the root.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
     /// The archive can't be written.
-    #[error("write archive")]
+    #[error("failed to write archive")]
     Write(#[source] io::Error),
 }
 
@@ -46,26 +46,31 @@ type Result<T> = std::result::Result<T, PackError>;
 
 /// How much of a file is read at once.
 const CHUNK_SIZE: usize = 128 * 1024;
-/// So many folders are listed by one thread at a time.
+/// Number of directories that a thread lists per batch.
 const DIR_BATCH_SIZE: usize = 16;
 
-/// An object in a tree.
+/// A file, directory or other entry in a tree.
 #[derive(Clone, Debug)]
 pub struct TreeEntry {
-    /// Its path beneath the root.
+    /// Path relative to the root.
     pub path: PathBuf,
-    /// Its attributes.
+    /// Metadata of the entry itself, without following symlinks.
     pub stat: Stat,
 }
 
 impl TreeEntry {
-    /// What kind of object it is.
+    /// Returns the entry's file type.
     pub fn kind(&self) -> FileType {
         FileType::from_raw_mode(self.stat.st_mode)
     }
 }
 
-/// Everything beneath a root, sorted by path, without the root itself. Links are not followed.
+/// Lists everything under `root`, sorted by path, without following symlinks. Entries that disappear during
+/// the walk are skipped.
+///
+/// # Errors
+///
+/// Fails if a directory cannot be opened or read.
 pub fn walk(root: &Root) -> Result<Vec<TreeEntry>> {
     let mut listed = HashMap::new();
     let mut level = vec![PathBuf::new()];
@@ -84,7 +89,7 @@ pub fn walk(root: &Root) -> Result<Vec<TreeEntry>> {
         level = next;
     }
     let mut all = Vec::with_capacity(listed.values().map(Vec::len).sum());
-    // What is in a folder comes right after it.
+    // Emit depth-first, so that a directory's contents follow it.
     let mut ahead = listed.remove(Path::new("")).unwrap_or_default();
     while let Some(found) = ahead.pop() {
         if found.kind() == FileType::Directory {
@@ -95,10 +100,10 @@ pub fn walk(root: &Root) -> Result<Vec<TreeEntry>> {
     Ok(all)
 }
 
-/// What is in a folder, the last name first.
+/// Lists a directory in reverse name order.
 fn list(root: &Root, dir: &Path) -> Result<Vec<TreeEntry>> {
     let fd = match root.open_dir(dir) {
-        // It was removed or replaced since its parent was listed.
+        // The directory was removed or replaced after its parent was listed.
         Err(error) if vanished(error.kind()) => return Ok(Vec::new()),
         other => other?,
     };
@@ -114,8 +119,14 @@ fn vanished(kind: io::ErrorKind) -> bool {
     matches!(kind, io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
-/// Writes everything beneath `root` as a tarball. With [`Whiteouts::Overlay`], overlayfs's marks become the
-/// names that image layers have; otherwise they are left out. Sockets are always left out.
+/// Writes everything under `root`, except sockets, as a tarball.
+///
+/// With [`Whiteouts::Overlay`], overlayfs whiteouts are converted to OCI `.wh.` entries; otherwise they are
+/// omitted.
+///
+/// # Errors
+///
+/// Fails if the tree cannot be read or `out` cannot be written.
 pub fn pack(root: &Root, out: &mut dyn Write, whiteouts: Whiteouts) -> Result<()> {
     let all = walk(root)?;
     let links = first_names(&all);
@@ -123,25 +134,33 @@ pub fn pack(root: &Root, out: &mut dyn Write, whiteouts: Whiteouts) -> Result<()
     out.write_all(&END_OF_ARCHIVE).map_err(PackError::Write)
 }
 
-/// The same without whiteouts, and with an entry `./` for the owner, the mode and the attributes of the root itself.
+/// Writes a tarball without whiteouts, starting with a `./` entry for the root's owner, mode and xattrs.
+///
+/// # Errors
+///
+/// Fails if the tree cannot be read or `out` cannot be written.
 pub fn pack_with_root(root: &Root, out: &mut dyn Write) -> Result<()> {
     let own = TreeEntry { path: PathBuf::from("."), stat: root.stat("", Links::Follow)? };
     Packer::new(root, out, Whiteouts::Literal, &Names::new()).add(&own)?;
     pack(root, out, Whiteouts::Literal)
 }
 
-/// A tree among others in one archive.
+/// One of several trees to write to an archive.
 #[derive(Debug)]
 pub struct Branch<'a> {
-    /// The tree.
+    /// Root of the tree.
     pub root: &'a Root,
-    /// The folder for it in the archive; empty: the top.
+    /// Destination directory in the archive; empty for the top level.
     pub dir: PathBuf,
-    /// The time of all its files, in place of their own.
+    /// Modification time for all entries in Unix seconds; `None` keeps their own.
     pub time: Option<i64>,
 }
 
 /// Writes several trees as one tarball.
+///
+/// # Errors
+///
+/// Fails if a tree cannot be read or `out` cannot be written.
 pub fn pack_branches(branches: &[Branch<'_>], out: &mut dyn Write) -> Result<()> {
     for Branch { root, dir, time } in branches {
         let all = walk(root)?;
@@ -157,18 +176,18 @@ pub fn pack_branches(branches: &[Branch<'_>], out: &mut dyn Write) -> Result<()>
 
 /// Two empty blocks end an archive.
 const END_OF_ARCHIVE: [u8; 1024] = [0; 1024];
-/// So many files are packed by one thread, if they are small together.
+/// Number of files per batch. Only batches up to [`MAX_BATCH_BYTES`] are packed in parallel.
 const MAX_BATCH_FILES: usize = 256;
 const MAX_BATCH_BYTES: i64 = 4 << 20;
 
-/// The same for a layer, which nobody changes any more. Small files are read on all processors, because opening them
-/// takes most of the time. Gives the number of bytes in the files.
+/// Packs an immutable layer and returns the total size of its files. Small files are read in parallel,
+/// because opening them dominates the time.
 pub(crate) fn pack_layer(root: &Root, out: &mut dyn Write) -> Result<u64> {
     pack_found(root, &walk(root)?, out)
 }
 
-/// The same for a layer that is new. Whoever has a layer with the same tar will use this folder, so the folder first loses what
-/// the tar can't say: sockets, and the likeness of a file with a whiteout.
+/// Packs a new layer after normalizing its directory, which all layers with the same tar will share. Removes
+/// sockets, and gives regular files named like whiteouts a nonzero modification time to distinguish them.
 pub(crate) fn pack_new_layer(root: &Root, out: &mut dyn Write) -> Result<u64> {
     let mut all = walk(root)?;
     let set_time = |path: &Path, seconds| {
@@ -216,7 +235,7 @@ fn pack_found(root: &Root, all: &[TreeEntry], out: &mut dyn Write) -> Result<u64
     Ok(bytes)
 }
 
-/// The first name of each object that has several.
+/// Maps each hard-linked inode to its first path.
 fn first_names(all: &[TreeEntry]) -> Names<'_> {
     let mut names = Names::new();
     let other = |found: &&TreeEntry| {
@@ -232,7 +251,7 @@ fn first_names(all: &[TreeEntry]) -> Names<'_> {
 
 type Names<'a> = HashMap<(u64, u64), &'a Path>;
 
-/// Writes one file of an archive, with the epoch as its time, so that the same files give the same archive.
+/// Writes a file entry with a zero timestamp, so that archives are reproducible.
 pub(crate) fn write_file(out: &mut dyn Write, path: &str, size: u64, content: &mut dyn Read) -> Result<()> {
     write_head(out, path, size)?;
     let copied = io::copy(&mut content.take(size), out).map_err(PackError::Write)?;
@@ -243,19 +262,19 @@ pub(crate) fn write_file(out: &mut dyn Write, path: &str, size: u64, content: &m
     write_padding(out, size)
 }
 
-/// Writes what must follow the content of a file, so that the next header begins at a block.
+/// Pads a file of `size` bytes to the next 512-byte block.
 pub(crate) fn write_padding(out: &mut dyn Write, size: u64) -> Result<()> {
     let padding = usize::try_from(size.wrapping_neg() % 512).unwrap_or(0);
     out.write_all(&[0; 512][..padding]).map_err(PackError::Write)
 }
 
-/// Writes the header of such a file. Its content and the padding must follow.
+/// Writes a file header. The caller must then write the content and padding.
 pub(crate) fn write_head(out: &mut dyn Write, path: &str, size: u64) -> Result<()> {
     let header = Header { path: path.into(), flag: b'0', mode: 0o644, size, ..Header::default() };
     out.write_all(&header.block()).map_err(PackError::Write)
 }
 
-/// Writes one folder of an archive.
+/// Writes a directory entry.
 pub(crate) fn write_dir(out: &mut dyn Write, path: &str, modified: i64) -> Result<()> {
     let path = format!("{path}/").into();
     let header = Header { path, flag: b'5', mode: 0o755, modified, ..Header::default() };
@@ -266,17 +285,17 @@ struct Packer<'a, 'o> {
     root: &'a Root,
     out: &'o mut dyn Write,
     whiteouts: Whiteouts,
-    /// The folder of the tree in the archive.
+    /// Destination directory in the archive.
     dir: &'a Path,
-    /// The time of all files, in place of their own.
+    /// Modification time override for all entries.
     time: Option<i64>,
     links: &'a Names<'a>,
-    /// Bytes of all files so far.
+    /// Total size of the files written so far.
     bytes: u64,
     buffer: Vec<u8>,
-    /// Nobody changes the tree.
+    /// Whether the tree is immutable.
     is_still: bool,
-    /// The folder of the last file in a still tree.
+    /// Cached parent directory of the last file; used only for immutable trees.
     parent: Option<(PathBuf, OwnedFd)>,
 }
 
@@ -296,7 +315,7 @@ impl<'a, 'o> Packer<'a, 'o> {
         Packer { is_still: true, ..Packer::new(root, out, Whiteouts::Overlay, links) }
     }
 
-    /// Gives the bytes in the files.
+    /// Writes all entries and returns the total size of their files.
     fn add_all(mut self, all: &[TreeEntry]) -> Result<u64> {
         for found in all {
             self.add(found)?;
@@ -371,7 +390,7 @@ impl<'a, 'o> Packer<'a, 'o> {
             Err(error) if vanished(error.kind()) => return Ok(()),
             Err(error) => return Err(error.into()),
         };
-        // This one call is enough for most files.
+        // Fast path: most files have no xattrs.
         if rustix::fs::flistxattr_query(&file) != Ok(0) {
             header.xattrs = xattrs(file.as_fd());
         }
@@ -401,8 +420,7 @@ impl<'a, 'o> Packer<'a, 'o> {
 
     fn open(&mut self, path: &Path) -> std::result::Result<File, RootError> {
         let (Some(name), true) = (path.file_name(), self.is_still) else {
-            // Only a regular file counts, whatever has the name now: a running container may change its files
-            // meanwhile.
+            // A running container may have replaced the path, so verify that it is still a regular file.
             return self.root.open_regular(path, Links::Keep);
         };
         let dir = path.parent().unwrap_or(Path::new(""));
@@ -411,21 +429,21 @@ impl<'a, 'o> Packer<'a, 'o> {
             _ => (dir.to_owned(), self.root.open_dir(dir)?),
         };
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-        // A new time of access would have to be written for each file.
+        // `O_NOATIME` avoids a metadata write per file.
         let opened = rustix::fs::openat(&parent.1, name, flags | OFlags::NOATIME, Mode::empty());
         self.parent = Some(parent);
         match opened {
             Ok(file) => Ok(file.into()),
-            // The other way has the message.
+            // Retry on the slow path, which produces a descriptive error.
             Err(_) => self.root.open_regular(path, Links::Keep),
         }
     }
 
-    /// An empty file beside `path`, whose name is the mark and the hidden name.
+    /// Writes a whiteout entry named `mark` + `name` in the parent directory of `path`.
     fn mark(&mut self, path: &Path, mark: &[u8], name: Option<&OsStr>) -> Result<()> {
         let name = [mark, name.unwrap_or_default().as_bytes()].concat();
         let path = path.with_file_name(OsStr::from_bytes(&name));
-        // The mark's own attributes mean nothing. Constant ones make the archive the same after unpacking.
+        // Whiteout attributes are meaningless; constant values keep the archive identical after a round trip.
         let header = Header {
             path: path.as_os_str().as_bytes().to_vec(),
             flag: b'0',
@@ -462,13 +480,13 @@ impl<'a, 'o> Packer<'a, 'o> {
     }
 }
 
-/// The extended attributes that belong into an archive, sorted.
+/// Returns the extended attributes to archive, sorted by name.
 fn xattrs(fd: BorrowedFd<'_>) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut names = root::list_xattrs(fd).unwrap_or_default();
     names.sort();
     let kept = names.into_iter().filter(|name| {
         let name = name.as_bytes();
-        // SELinux labels belong to the host, and overlayfs's marks are written as names.
+        // SELinux labels are host-specific, and overlayfs markers are written as whiteout entries.
         !name.starts_with(b"trusted.overlay.")
             && !name.starts_with(b"user.overlay.")
             && name != b"security.selinux"
@@ -494,12 +512,12 @@ struct Header {
     xattrs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// The largest value of an octal field of `digits` digits.
+/// Returns the largest value that fits in `digits` octal digits.
 const fn octal_max(digits: u32) -> u64 {
     (1 << (3 * digits)) - 1
 }
 
-/// The digits of a field; zeros if the value does not fit.
+/// Encodes an octal field, or zeros if the value does not fit.
 fn octal<const DIGITS: usize>(value: u64) -> [u8; DIGITS] {
     let value = if value >> (3 * DIGITS) == 0 { value } else { 0 };
     std::array::from_fn(|place| b'0' + (value >> (3 * (DIGITS - 1 - place)) & 7) as u8)
@@ -518,7 +536,7 @@ impl Header {
         }
     }
 
-    /// The records for values that do not fit into the block.
+    /// Returns the PAX records for values that do not fit in a ustar header.
     fn pax(&self) -> Vec<u8> {
         let mut out = Vec::new();
         if self.path.len() > 100 {

@@ -1,10 +1,10 @@
-//! Plain layers: layers that were made on this node and exist only as a folder.
+//! Plain layers: locally created layers that exist only as a directory, without a blob.
 //!
-//! Compression takes most of the time that `docker commit`, `docker import` or a build step would need, and most
-//! images never leave their node. So the layer's manifest entry describes the plain tar, whose digest is the diff id,
-//! and there is no blob. The folder is packed when the image is saved, and compressed when it is pushed. If the layer came
-//! as a tar, its [`crate::tar_split`] gives the same tar again. Packing the same folder always gives the same bytes; if it does
-//! not, somebody changed the folder, and that is an error.
+//! Compression would dominate the time of `docker commit`, `docker import` and build steps, and most images
+//! never leave their node. The manifest therefore describes the uncompressed tar, whose digest is the diff
+//! ID. The tar is generated on save and compressed on push; an imported tar is reproduced with
+//! [`crate::tar_split`]. Packing is deterministic, so a digest mismatch means that the directory was modified
+//! and is an error.
 
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -26,27 +26,27 @@ use crate::oci::{Descriptor, OCI_LAYER_GZIP};
 use crate::pack::{PackError, pack_layer, pack_new_layer, write_tar};
 use crate::store::Store;
 
-/// How much one thread compresses at once. Each piece becomes a member of the gzip file, so the result does not depend
-/// on the number of threads.
+/// Bytes per compression job. Each chunk becomes one gzip member, so the output is independent of the thread
+/// count.
 const CHUNK_SIZE: usize = 1 << 20;
 
-/// What a layer is like that has only a folder.
+/// The digest and sizes of a plain layer.
 pub(crate) struct PlainLayerInfo {
-    /// Digest of the tar that the folder gives.
+    /// Digest of the tar generated from the directory.
     pub diff_id: Digest,
-    /// Size of that tar.
+    /// Size of the tar in bytes.
     pub size: u64,
-    /// Bytes of the files.
+    /// Total size of the files in bytes.
     pub bytes: u64,
 }
 
-/// Describes a new layer as it will be packed from its folder.
+/// Computes the digest and size of a new layer's tar without storing it.
 pub(crate) fn describe(diff: &Path) -> Result<PlainLayerInfo> {
     let (diff_id, size, bytes) = write(diff, &mut io::sink(), pack_new_layer)?;
     Ok(PlainLayerInfo { diff_id, size, bytes })
 }
 
-/// Gives digest and size of what `pack` writes, and its result.
+/// Runs `pack` and returns the digest and size of its output, along with its result.
 pub(crate) fn write<T>(
     diff: &Path,
     out: &mut dyn Write,
@@ -63,7 +63,7 @@ pub(crate) fn write<T>(
 }
 
 impl Store {
-    /// Whether the layer exists only as a folder.
+    /// Returns whether the layer exists only as a directory.
     pub(crate) fn is_plain(&self, layer: &LayerRef) -> bool {
         layer.blob.digest == layer.diff_id && !self.content.has(&layer.diff_id)
     }
@@ -78,7 +78,7 @@ impl Store {
         if found == layer.diff_id { Ok(()) } else { Err(Error::LayerChanged(layer.diff_id, diff)) }
     }
 
-    /// Compresses an image's plain layers, and records the manifest that names them. Blocks.
+    /// Compresses an image's plain layers and records the updated manifest. Performs blocking I/O.
     pub(crate) fn pack_layers(&self, id: ImageId) -> Result<ImageRecord> {
         let record = self.catalog.read().images.get(&id.digest()).cloned();
         let mut record = record.ok_or_else(|| Error::NoSuchImage(id.to_string()))?;
@@ -104,12 +104,12 @@ impl Store {
         Ok(record)
     }
 
-    /// The packed form of a plain layer, compressed unless it is known. Blocks.
+    /// Returns the compressed blob of a plain layer, creating it if necessary. Performs blocking I/O.
     pub(crate) fn packed_blob(&self, chain: &Digest, layer: &LayerRef) -> Result<Descriptor> {
         self.known_blob(layer).map_or_else(|| self.compress(chain, layer), Ok)
     }
 
-    /// The blob of the same layer in another image, or in the result of a step.
+    /// Finds an existing blob with the same diff ID in another image or build step.
     fn known_blob(&self, layer: &LayerRef) -> Option<Descriptor> {
         let state = self.catalog.read();
         let of_steps = state.steps.values().flat_map(|step| &step.layers);
@@ -128,7 +128,7 @@ impl Store {
     }
 }
 
-/// Hashes and counts what it passes on.
+/// A writer that hashes and counts the data passing through it.
 struct HashingWriter<'a> {
     out: &'a mut dyn Write,
     hasher: Hasher,
@@ -156,7 +156,7 @@ struct Compressor {
     out: Ingest,
     buffer: Vec<u8>,
     jobs: Option<Sender<Job>>,
-    /// Pieces in the order of the file.
+    /// Pending chunks in output order.
     pending: VecDeque<Receiver<Chunk>>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -169,7 +169,7 @@ impl Compressor {
             move || loop {
                 let job = waiting.lock().recv();
                 let Ok((piece, done)) = job else { return };
-                // If nobody waits, the compressor was dropped after an error.
+                // Sending fails only if the compressor was dropped after an error.
                 let _ = done.send(compress(&piece));
             }
         };
@@ -189,7 +189,7 @@ impl Compressor {
         let jobs = self.jobs.as_ref().ok_or(io::ErrorKind::BrokenPipe)?;
         jobs.send((piece, done)).map_err(|_| io::ErrorKind::BrokenPipe)?;
         self.pending.push_back(result);
-        // Two pieces for each thread keep all busy, and the memory bounded.
+        // Two chunks per thread keep all threads busy while bounding memory.
         while self.pending.len() > 2 * self.threads.len() {
             self.store()?;
         }
@@ -211,7 +211,7 @@ impl Compressor {
         }
         self.jobs = None;
         for thread in self.threads {
-            thread.join().map_err(|_| io::Error::other("a compressing thread panicked"))?;
+            thread.join().map_err(|_| io::Error::other("a compression thread panicked"))?;
         }
         Ok(self.out)
     }
@@ -232,7 +232,7 @@ impl Write for Compressor {
     }
 }
 
-/// One member of a gzip file, without any header field that differs between two runs.
+/// Compresses a chunk into one gzip member with a reproducible header.
 fn compress(piece: &[u8]) -> Chunk {
     let mut out = GzBuilder::new().mtime(0).operating_system(255).write(Vec::new(), Level::new(6));
     out.write_all(piece)?;

@@ -1,8 +1,8 @@
-//! Images for several platforms under one name.
+//! Multi-platform images.
 //!
-//! A name leads to one image, that for this host if there is one. The catalog also knows the others of the name: the
-//! images of the same index for other platforms. They belong to the name and not to the image, because an image that
-//! stays the same may have new neighbours in the next index.
+//! A name resolves to one default image, preferably for the host's platform. The catalog also records the
+//! other platform variants from the same index. Variants are attached to the name rather than the image,
+//! because an unchanged image can appear in a later index with different variants.
 
 use std::sync::Arc;
 
@@ -17,7 +17,12 @@ use crate::oci::{Descriptor, Index, IndexPlatform, OCI_INDEX};
 use crate::store::Store;
 
 impl Store {
-    /// The image for a platform that a name leads to.
+    /// Returns the variant of `name` that best matches the platform `wanted`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::OtherPlatform`] if no variant matches. Also fails if `name` is unknown or ambiguous,
+    /// or a config is unreadable.
     pub fn for_platform(&self, name: &str, wanted: &Platform) -> Result<ImageId> {
         let main = self.resolve(name)?;
         let images = {
@@ -41,13 +46,18 @@ impl Store {
         best.map(|(_, image)| image).ok_or_else(other)
     }
 
-    /// An image, and those for other platforms that share a name with it.
+    /// Returns `image` followed by the platform variants that share a name with it.
     pub fn family(&self, image: &ImageId) -> Vec<ImageId> {
         let family = self.catalog.read().family(image);
         [*image].into_iter().chain(family.into_iter().filter(|other| other != image)).collect()
     }
 
-    /// Gives these names to existing images for different platforms. Gives the one that the names lead to.
+    /// Combines existing images into a multi-platform image tagged with `names`, and returns the default
+    /// image.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `images` is empty, an image does not exist, or the catalog cannot be written.
     pub fn unite(&self, images: &[ImageId], names: &[Reference]) -> Result<ImageId> {
         let host = Platform::host();
         let runs = |image: &ImageId| {
@@ -71,7 +81,11 @@ impl Store {
         })
     }
 
-    /// Removes the image for one platform (`docker rmi --platform`). The name then leads to the others. Blocks on the disk.
+    /// Removes one platform variant (`docker rmi --platform`), keeping the others. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::OtherPlatform`] if no variant matches, and otherwise fails like [`Store::remove`].
     pub fn remove_platform(
         self: &Arc<Self>,
         name: &str,
@@ -89,7 +103,7 @@ impl Store {
             if let Some(error) = conflict(image, false, force, &users) {
                 return Err(error);
             }
-            // A tag and the digest that it was pulled by lead to the same images.
+            // Update the tag and its digest reference together.
             let names = state.tags.keys().chain(state.pins.keys());
             let names = names.filter(|name| state.images_of(name) == images);
             let rest: Vec<ImageId> = images.iter().filter(|other| **other != image).copied().collect();
@@ -97,7 +111,7 @@ impl Store {
         })?;
         match is_split {
             false => self.remove(name, force, in_use),
-            // Other names may still lead to it.
+            // Keep the image if other names still reference it.
             true if self.is_named(&image) => Ok(Vec::new()),
             true => self.remove(&image.to_string(), force, in_use),
         }
@@ -110,7 +124,7 @@ impl Store {
             || state.names_beside(image).next().is_some()
     }
 
-    /// The index of these images, as a document. `beside` are entries that are no images.
+    /// Serializes an index of `images`, followed by the non-image entries in `beside`.
     pub(crate) fn index_of<'a>(
         &self,
         images: impl Iterator<Item = (&'a ImageId, &'a ImageRecord)>,
@@ -128,7 +142,7 @@ impl Store {
             subject: None,
             annotations: None,
         };
-        let invalid = |error| Error::archive_because("write an index", "it is no JSON", error);
+        let invalid = |error| Error::archive_because("write an index", "JSON serialization failed", error);
         serde_json::to_vec(&index).map_err(invalid)
     }
 }

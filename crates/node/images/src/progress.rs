@@ -1,44 +1,44 @@
-//! Progress of a pull or push, in the words of Docker's JSON stream.
+//! Pull and push progress, using the statuses of Docker's JSON stream.
 
 use std::time::{Duration, Instant};
 
-/// What happens to a layer.
+/// The transfer status of a layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LayerStatus {
-    /// Its turn will come.
+    /// The layer is queued for download.
     PullingFsLayer,
-    /// Others are before it.
+    /// The layer is waiting for other transfers.
     Waiting,
-    /// Bytes are coming.
+    /// The layer is being downloaded.
     Downloading,
-    /// All bytes are here.
+    /// The downloaded data is being verified.
     VerifyingChecksum,
-    /// They are what they should be.
+    /// The download has been verified.
     DownloadComplete,
-    /// Files are being made.
+    /// The layer is being unpacked.
     Extracting,
-    /// It is done.
+    /// The layer is ready to use.
     PullComplete,
-    /// It was here before.
+    /// The layer was already in the local store.
     AlreadyExists,
-    /// Push: its turn will come.
+    /// The layer is queued for upload.
     Preparing,
-    /// Push: bytes are going.
+    /// The layer is being uploaded.
     Pushing,
-    /// Push: it is done.
+    /// The upload is complete.
     Pushed,
-    /// Push: the registry had it.
+    /// The registry already had the layer.
     LayerAlreadyExists,
-    /// Push: the registry took it from another repository.
+    /// The registry mounted the layer from another repository.
     Mounted,
-    /// Push: registries need not have it.
+    /// The upload was skipped because the layer is non-distributable.
     Foreign,
-    /// A broken connection is tried again.
+    /// The transfer is being retried after a failure.
     Retrying,
 }
 
 impl LayerStatus {
-    /// The text that Docker's clients show.
+    /// Returns the status text that Docker clients display.
     pub fn as_str(self) -> &'static str {
         match self {
             LayerStatus::PullingFsLayer => "Pulling fs layer",
@@ -60,48 +60,48 @@ impl LayerStatus {
     }
 }
 
-/// One report.
+/// A progress event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// A line of its own, with or without an id in front.
+    /// A standalone status line, optionally prefixed with an ID.
     Message {
         /// Docker's `id` field, such as the tag.
         id: Option<String>,
         /// Docker's `status` field.
         text: String,
     },
-    /// What happens to a layer.
+    /// A status update for one layer.
     Layer {
-        /// Twelve digits of its digest.
+        /// The first 12 hex digits of the layer's digest.
         id: String,
-        /// What happens.
+        /// The layer's current status.
         status: LayerStatus,
-        /// Bytes so far; 0 if there is nothing to count.
+        /// Bytes transferred so far; 0 if not applicable.
         current: u64,
-        /// Total bytes; 0 if there is nothing to count.
+        /// Total bytes; 0 if not applicable.
         total: u64,
     },
 }
 
-/// Receives reports. It must not block, because reports come from async tasks.
+/// A receiver of progress events. Implementations are called from async tasks and must not block.
 pub trait ProgressSink: Send + Sync {
-    /// Takes one report.
+    /// Handles one progress event.
     fn report(&self, progress: Progress);
 }
 
-/// Nobody watches.
+/// Discards all events.
 impl ProgressSink for () {
     fn report(&self, _: Progress) {}
 }
 
-/// Reports go into the channel. If the receiver is gone, the work continues.
+/// Sends events to the channel, ignoring a closed receiver.
 impl ProgressSink for tokio::sync::mpsc::UnboundedSender<Progress> {
     fn report(&self, progress: Progress) {
         let _ = self.send(progress);
     }
 }
 
-/// Lets through what a human eye can follow.
+/// Limits progress events to one per 100 ms.
 #[derive(Debug)]
 pub(crate) struct Throttle {
     last: Option<Instant>,

@@ -1,7 +1,8 @@
-//! Pulling gets an image from a registry: manifest, configuration, then the layers, two at a time. Each layer
-//! is downloaded, verified, stored and unpacked in one pass.
+//! Pulls images from a registry: the manifest, the config, and then two layers at a time. Each layer is
+//! downloaded, verified, stored and unpacked in one pass.
 //!
-//! Dropping the future ends the pull. Complete parts stay, and the next pull can resume the others.
+//! Dropping the future cancels the pull. Completed layers are kept, and the next pull resumes partial
+//! downloads.
 
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
@@ -37,46 +38,52 @@ pub use plugin::{PluginPackage, RemotePlugin};
 pub use verify::VerifiedImage;
 pub(crate) use verify::admit;
 
-/// Layers in flight. The second one keeps the other core busy; a third one only slows both down.
+/// Number of layers pulled concurrently. A second one keeps another core busy, while a third only slows both
+/// down.
 const LAYER_CONCURRENCY: usize = 2;
 
-/// How to pull.
+/// Options for [`Store::pull`].
 #[derive(Clone, Debug, Default)]
 pub struct PullOptions {
-    /// The platform; this host's if none is given.
+    /// The platform to pull; `None` selects the host's.
     pub platform: Option<Platform>,
-    /// Credentials.
+    /// Registry credentials; `None` pulls anonymously.
     pub auth: Option<RegistryAuth>,
-    /// How registries are reached.
+    /// Registry connection settings.
     pub registries: Arc<Registries>,
 }
 
-/// What a pull did.
+/// The result of a pull.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PullOutcome {
-    /// The image.
+    /// ID of the pulled image.
     pub image: ImageId,
-    /// Digest of the manifest or index that the name leads to.
+    /// Digest of the manifest or index that the reference resolved to.
     pub digest: Digest,
-    /// Whether the name already led to the same image.
+    /// Whether the local reference already pointed to this image.
     pub up_to_date: bool,
 }
 
-/// What a name leads to at its registry.
+/// The manifest or index that a reference resolves to in its registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteImage {
     /// Media type of the manifest or index.
     pub media_type: String,
-    /// Its digest.
+    /// Digest of the manifest or index.
     pub digest: Digest,
-    /// Its size in bytes.
+    /// Size of the manifest or index in bytes.
     pub size: u64,
-    /// The platforms that it has images for.
+    /// The available platforms.
     pub platforms: Vec<Platform>,
 }
 
 impl Store {
-    /// Pulls an image. A reference without tag and digest means `latest`.
+    /// Pulls an image. A reference without a tag or digest means `latest`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image cannot be fetched, has no matching platform, violates the signature policy, fails
+    /// verification or cannot be stored.
     pub fn pull<'a>(
         self: &'a Arc<Self>,
         reference: &'a Reference,
@@ -85,7 +92,7 @@ impl Store {
     ) -> BoxFuture<'a, Result<PullOutcome>> {
         Box::pin(async move {
             let reference = reference.clone().with_default_tag();
-            // What one mirror has given stays for the next one.
+            // Keep content from a failed mirror so that the next source can reuse it.
             let _lease = self.narrow_lease();
             let text = format!("Pulling from {}", reference.path());
             progress.report(Progress::Message { id: Some(reference.selector()), text });
@@ -96,6 +103,11 @@ impl Store {
     }
 
     /// Pulls all tags of a repository, one after the other (`docker pull -a`). Stops at the first failure.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NoTags`] if the repository has no tags. Also fails if the tags cannot be listed or
+    /// [`Store::pull`] fails for one of them.
     pub async fn pull_all(
         self: &Arc<Self>,
         repository: &Reference,
@@ -111,7 +123,7 @@ impl Store {
         Ok(pulled)
     }
 
-    /// The tags of the first mirror that has any, or those of the registry itself.
+    /// Lists the tags from the first mirror that has any, falling back to the registry.
     async fn tags_from_any(&self, repository: &Reference, options: &PullOptions) -> Result<Vec<String>> {
         let some = |tags: Vec<String>| match tags.is_empty() {
             true => Err(Error::NoTags(repository.familiar())),
@@ -190,15 +202,20 @@ impl Store {
             FinishedPull { reference: reference.clone(), top, fetched, manifest, raw, layers, runs_here };
         let store = Arc::clone(self);
         blocking("recording the image", move || {
-            // The pull may be given up meanwhile.
+            // Move the lease into the task, which keeps running if the pull is canceled.
             let _lease = lease;
             store.finish(pulled)
         })
         .await
     }
 
-    /// Asks a registry what a name leads to, without pulling it (`docker manifest`, services that are pinned
-    /// by digest).
+    /// Resolves a reference in its registry without pulling it, for `docker manifest` and for pinning
+    /// services by digest.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the registry is unreachable or denies access, or the manifest or config is missing or
+    /// invalid.
     pub async fn remote(
         &self,
         reference: &Reference,
@@ -252,7 +269,8 @@ impl Store {
         manifest: &Manifest,
     ) -> Result<(ImageConfig, Vec<u8>)> {
         let descriptor = &manifest.config;
-        // An image's id is no secret. A registry that knows only the id must not get the image for it.
+        // Image IDs are not secret, so knowing an ID must not be enough for a registry to claim a local
+        // image.
         let knows_layers = self.catalog.read().images.get(&descriptor.digest).is_some_and(|image| {
             image
                 .layers
@@ -314,7 +332,7 @@ impl Store {
         Ok(layers.into_iter().flatten().collect())
     }
 
-    /// Stores the documents, and records the image and its names. Blocks.
+    /// Stores the manifests and config, and records the image and its names. Performs blocking I/O.
     fn finish(&self, done: FinishedPull) -> Result<(PullOutcome, String)> {
         self.complete_layers(&chain_of(&done.layers))?;
         let id = self.content.put(&done.raw)?;
@@ -340,7 +358,8 @@ impl Store {
             let name = if reference.digest().is_some() { &pin } else { reference };
             let known = state.images.get(&id);
             let up_to_date = known.is_some() && state.images_of(name).contains(&image);
-            // What the same index gave for other platforms. The names lead to the image that runs here.
+            // Keep the variants already pulled from this index. The image for the host's platform becomes the
+            // default.
             let mut images = if is_index { state.images_of(&pin) } else { Vec::new() };
             images.retain(|other| *other != image);
             images.insert(if done.runs_here { 0 } else { images.len() }, image);
@@ -362,7 +381,7 @@ impl Store {
     }
 }
 
-/// The manifest for the platform: the document itself, or the best match in an index.
+/// Selects the manifest for `platform`: `top` itself, or its best match if `top` is an index.
 async fn choose<F: Future<Output = Result<FetchedManifest>>>(
     read: impl Fn(Digest) -> F,
     reference: &Reference,
@@ -370,7 +389,7 @@ async fn choose<F: Future<Output = Result<FetchedManifest>>>(
     platform: &Platform,
 ) -> Result<(FetchedManifest, Manifest)> {
     let mut document = top.clone();
-    // An index may contain indexes, but no honest one nests them deeper than this.
+    // Indexes can be nested, but no legitimate image nests them deeper than this.
     for _ in 0..4 {
         let media_type = media_type_of(&document, reference)?;
         if !is_index(&media_type) {
@@ -389,11 +408,11 @@ async fn choose<F: Future<Output = Result<FetchedManifest>>>(
     Err(Error::Document {
         document: "index",
         image: reference.familiar(),
-        what: "indexes are nested too deep".to_owned(),
+        what: "indexes are nested too deeply".to_owned(),
     })
 }
 
-/// The same in a registry.
+/// Selects the manifest for `platform`, fetching child manifests from the registry.
 async fn choose_at(
     client: &Client,
     reference: &Reference,
@@ -404,7 +423,7 @@ async fn choose_at(
     choose(read, reference, top, platform).await
 }
 
-/// All that a pull brought, to be recorded.
+/// A downloaded image that is ready to be recorded.
 struct FinishedPull {
     reference: Reference,
     top: FetchedManifest,
@@ -432,13 +451,13 @@ pub(crate) async fn blocking<T: Send + 'static>(
     gantry_task::spawn_blocking(work).await.map_err(|_| Error::Interrupted(what))?
 }
 
-/// Whether the registry may have what its mirror did not provide. A wrong platform would be the same there.
+/// Returns whether to try the next source after a mirror error. A platform mismatch would only recur.
 fn next_may_do_better(error: &Error) -> bool {
     !matches!(error, Error::NoMatchingPlatform { .. } | Error::OtherPlatform { .. })
 }
 
 fn log_mirror_failure(mirror: &str, reference: &Reference, error: &Error) {
-    tracing::warn!(mirror, image = %reference, reason = gantry_model::error::chain(&error), "the mirror gave nothing; the next registry is asked");
+    tracing::warn!(mirror, image = %reference, reason = gantry_model::error::chain(&error), "mirror request failed; trying the next registry");
 }
 
 fn manifest_is_direct(top: &FetchedManifest, fetched: &FetchedManifest) -> bool {
@@ -461,7 +480,7 @@ fn parse<T: serde::de::DeserializeOwned>(
     })
 }
 
-/// What tells an index from a manifest.
+/// The fields that distinguish an index from a manifest.
 #[derive(Default, serde::Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct ManifestProbe {
@@ -472,7 +491,7 @@ struct ManifestProbe {
     layers: Option<json::Value>,
 }
 
-/// The type of a document: its own statement, or the registry's, or a guess from its members.
+/// Determines a document's media type from its `mediaType`, else the `Content-Type`, else its fields.
 fn media_type_of(document: &FetchedManifest, reference: &Reference) -> Result<String> {
     let head: ManifestProbe = parse(&document.content, "manifest", reference)?;
     let wrong = |what: &str| Error::Document {
@@ -484,27 +503,27 @@ fn media_type_of(document: &FetchedManifest, reference: &Reference) -> Result<St
         return Err(wrong("it has schema version 1, which is no longer supported; push the image again"));
     }
     if !matches!(head.schema_version, 0 | 2) {
-        return Err(wrong(&format!("schemaVersion: {} is not known", head.schema_version)));
+        return Err(wrong(&format!("schemaVersion: {} is not supported", head.schema_version)));
     }
     let (index, manifest) = (head.manifests.is_some(), head.config.is_some() || head.layers.is_some());
     if index && manifest {
-        // Two documents in one: each reader could decide differently what it is (CVE-2021-41190).
+        // Different clients could interpret an ambiguous document differently (CVE-2021-41190).
         return Err(wrong("it is both an index and a manifest"));
     }
     let known = |text: &str| [OCI_INDEX, DOCKER_INDEX, OCI_MANIFEST, DOCKER_MANIFEST].contains(&text);
     let fits = |text: &str| known(text) && (!index && !manifest || is_index(text) == index);
     match (head.media_type.as_str(), document.media_type.as_str()) {
         (own, _) if fits(own) => Ok(own.to_owned()),
-        (own, _) if known(own) => Err(wrong(&format!("mediaType: it is not what {own:?} says"))),
+        (own, _) if known(own) => Err(wrong(&format!("mediaType: {own:?} does not match the content"))),
         (_, sent) if fits(sent) => Ok(sent.to_owned()),
         _ if index => Ok(OCI_INDEX.to_owned()),
         _ if manifest => Ok(OCI_MANIFEST.to_owned()),
         ("", _) => Err(wrong("it is neither an index nor a manifest")),
-        (own, _) => Err(wrong(&format!("mediaType: {own:?} is neither that of an index nor of a manifest"))),
+        (own, _) => Err(wrong(&format!("mediaType: {own:?} is neither an index nor a manifest type"))),
     }
 }
 
-/// The entry that fits a platform best. Attestations and the like have the platform `unknown/unknown`.
+/// Returns the index entry that best matches `platform`. Attestations use `unknown/unknown` and do not match.
 fn best_fit<'a>(index: &'a Index, platform: &Platform) -> Option<&'a Descriptor> {
     let ranked = index.manifests.iter().enumerate().filter_map(|(position, entry)| {
         let rank = match &entry.platform {
@@ -539,7 +558,9 @@ fn check_layers(reference: &Reference, manifest: &Manifest, config: &ImageConfig
     let wrong = |what: String| Error::Document { document: "manifest", image: reference.familiar(), what };
     let (layers, diff_ids) = (manifest.layers.len(), config.rootfs.diff_ids.len());
     if layers != diff_ids {
-        return Err(wrong(format!("it has {layers} layers, but its configuration names {diff_ids}")));
+        return Err(wrong(format!(
+            "layer count mismatch: {layers} in the manifest, {diff_ids} in the configuration"
+        )));
     }
     if layers > MAX_LAYERS {
         return Err(wrong(format!("it has {layers} layers, more than the {MAX_LAYERS} that can be mounted")));
@@ -547,7 +568,7 @@ fn check_layers(reference: &Reference, manifest: &Manifest, config: &ImageConfig
     Ok(())
 }
 
-/// Whether a tag is `sha256-DIGEST`, perhaps with an ending such as `.sig`. Signatures are kept there, and no images.
+/// Returns whether a tag has the form `sha256-DIGEST[.suffix]`, which holds signatures rather than an image.
 fn is_of_signatures(tag: &str) -> bool {
     let digest = tag.split('.').next().unwrap_or_default().strip_prefix("sha256-");
     digest.is_some_and(|hex| hex.len() == 64 && hex.bytes().all(|digit| digit.is_ascii_hexdigit()))

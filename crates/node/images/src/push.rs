@@ -1,8 +1,7 @@
-//! Pushing sends an image's packed layers, configuration and manifest to a registry, in the form in which
-//! they were pulled or made.
+//! Pushes an image's layers, config and manifest to a registry in their original form.
 //!
-//! Blobs that the registry has are not sent. Blobs that another repository there is known to have are mounted
-//! from it.
+//! Blobs that the repository already has are skipped. Blobs known to exist in another repository of the same
+//! registry are mounted from there.
 
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
@@ -22,10 +21,10 @@ use crate::oci::{Descriptor, MAX_MANIFEST, OCI_INDEX};
 use crate::progress::{LayerStatus, Progress, ProgressSink};
 use crate::store::Store;
 
-/// Layers in flight.
+/// Number of layers uploaded concurrently.
 const LAYER_CONCURRENCY: usize = 3;
 
-/// What a push did.
+/// The result of a push.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PushOutcome {
     /// Digest of the manifest, under which the registry stores the image.
@@ -34,13 +33,18 @@ pub struct PushOutcome {
     pub size: u64,
     /// The tag that was set, if any.
     pub tag: Option<String>,
-    /// Why the registry has not got the statements about the image, in a sentence.
+    /// A user-facing warning if the image's attestations could not be pushed.
     pub unstated: Option<String>,
 }
 
 impl Store {
-    /// Pushes the images with this name: all its platforms with an index, or only the one for `platform`. A reference
-    /// without tag means `latest`.
+    /// Pushes all platform variants of `reference` as an index, or only the one for `platform`. A reference
+    /// without a tag means `latest`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image does not exist or is unreadable, or the registry is unreachable, denies access or
+    /// rejects an upload.
     pub fn push<'a>(
         self: &'a Arc<Self>,
         reference: &'a Reference,
@@ -111,7 +115,7 @@ impl Store {
                 unstated = unstated.or(sent.err().map(|error| {
                     let reason = gantry_model::error::chain(&error);
                     format!(
-                        "The image is pushed, but not what is stated about it (provenance, SBOM): {reason}"
+                        "The image was pushed, but its attestations (provenance, SBOM) were not: {reason}"
                     )
                 }));
             }
@@ -119,7 +123,7 @@ impl Store {
         })
     }
 
-    /// The record and the manifest of an image, all of whose layers have blobs now.
+    /// Ensures that every layer of an image has a blob, and returns its record and manifest.
     pub(crate) async fn packed(self: &Arc<Self>, image: ImageId) -> Result<(ImageRecord, Vec<u8>)> {
         let store = Arc::clone(self);
         let packing = gantry_task::spawn_blocking(move || store.pack_layers(image));
@@ -149,7 +153,7 @@ impl Store {
             let foreign = blob.is_non_distributable() && !blob.urls.is_empty();
             let task = self.push_task(client, reference, blob, Arc::clone(progress));
             if foreign {
-                // Its licence forbids passing it on. The manifest says where to find it.
+                // Non-distributable layers must not be uploaded; the manifest lists their URLs.
                 task.report(LayerStatus::Foreign, 0);
                 continue;
             }
@@ -217,7 +221,7 @@ impl PushTask {
             match self.upload(&location).await {
                 Ok(()) => break,
                 Err(Error::Client(error)) if attempt < error.retries() => {
-                    tracing::debug!(%error, blob = %digest, "upload is repeated");
+                    tracing::debug!(%error, blob = %digest, "retrying a blob upload");
                     self.report(LayerStatus::Retrying, 0);
                     backoff(&error, attempt).await;
                     attempt += 1;
@@ -229,7 +233,7 @@ impl PushTask {
         Ok(())
     }
 
-    /// Another repository of the same registry that is known to have the blob.
+    /// Returns another repository in the same registry that is known to contain the blob.
     fn mount_source(&self) -> Option<String> {
         let state = self.store.catalog.read();
         let known = state.sources.get(&self.blob.digest)?;
@@ -245,7 +249,7 @@ impl PushTask {
     }
 }
 
-/// Sends a stored blob, and reports now and then how many bytes have gone.
+/// Uploads a stored blob, periodically reporting the number of bytes sent.
 pub(crate) async fn upload_file(
     client: &Client,
     location: &str,

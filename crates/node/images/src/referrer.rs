@@ -1,4 +1,4 @@
-//! Referrers: documents in a registry that say something about an image there (OCI distribution specification 1.1).
+//! Referrers: artifacts attached to an image in a registry (OCI distribution specification 1.1).
 
 use std::collections::BTreeMap;
 
@@ -9,18 +9,17 @@ use crate::error::{Error, Result};
 use crate::oci::{Descriptor, Index, Manifest, OCI_INDEX, OCI_MANIFEST};
 use crate::upload::{put_blob, put_empty, written};
 
-/// A document about an image.
+/// A document to attach to an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Attachment {
-    /// Its media type, which is also that of the artifact.
+    /// Media type of the document, also used as the `artifactType`.
     pub media_type: String,
-    /// Annotations of the artifact. Registries list them.
+    /// Annotations, which appear in the referrers listing.
     pub annotations: BTreeMap<String, String>,
-    /// Its text.
     pub content: Vec<u8>,
 }
 
-/// Pushes a document about a manifest that is in the client's repository.
+/// Pushes `attachment` as a referrer of `subject`.
 pub(crate) async fn attach(client: &Client, subject: &Descriptor, attachment: &Attachment) -> Result<()> {
     let config = put_empty(client).await?;
     let layer = put_blob(client, &attachment.media_type, &attachment.content).await?;
@@ -47,7 +46,7 @@ pub(crate) async fn attach(client: &Client, subject: &Descriptor, attachment: &A
     Ok(())
 }
 
-/// What refers to a manifest: the registry's own list, or the one that clients keep under a tag.
+/// Lists the referrers of `subject`, using the referrers API or else the fallback tag.
 pub(crate) async fn for_subject(client: &Client, subject: &Digest) -> Result<Vec<Descriptor>> {
     let Some(pages) = client.referrers(subject).await? else { return tagged(client, subject).await };
     Ok(pages.iter().map(|page| entries(page, subject)).collect::<Result<Vec<_>>>()?.concat())
@@ -74,7 +73,7 @@ fn entries(list: &[u8], subject: &Digest) -> Result<Vec<Descriptor>> {
     Ok(index.manifests)
 }
 
-/// Lists a referrer under the tag where clients look if the registry itself does not keep lists.
+/// Adds a referrer to the fallback tag's index, for registries without the referrers API.
 async fn list(client: &Client, subject: &Digest, entry: Descriptor) -> Result<()> {
     let mut manifests = tagged(client, subject).await?;
     manifests.retain(|known| known.digest != entry.digest);

@@ -1,6 +1,6 @@
-//! A container's root file system: the image's layers below, and its own upper folder above.
+//! Container root file systems: the image's layers plus a writable upper directory.
 //!
-//! The container's record names the layers, so they survive the image if that is removed by force.
+//! The container's record references the layers, so they survive a forced removal of the image.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,29 +12,34 @@ use crate::catalog::{Change, ContainerRecord, FLUSH_DELAY, MountedImage};
 use crate::error::{Error, Result};
 use crate::store::{Store, set_plain_mode};
 
-/// The folders that overlayfs joins into a root.
+/// The overlayfs directories of a root file system.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rootfs {
     /// The image's layers, topmost first; never empty.
     pub lower: Vec<PathBuf>,
-    /// Where the container writes.
+    /// The container's writable layer.
     pub upper: PathBuf,
-    /// overlayfs's own folder, on the same file system.
+    /// The overlayfs work directory, on the same file system as `upper`.
     pub work: PathBuf,
 }
 
-/// What a container takes on disk, in bytes.
+/// A container's disk usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ContainerSize {
-    /// What it wrote itself.
+    /// Size of the writable layer in bytes.
     pub writable: u64,
-    /// That and its image.
+    /// Size of the writable layer plus the image, in bytes.
     pub total: u64,
 }
 
 impl Store {
-    /// Makes the root file system of a new container, and protects its layers. Layers that were lost on disk
-    /// are unpacked again. Blocks on the disk. `container` must be 64 hex digits.
+    /// Creates a container's root file system and protects its layers from garbage collection. Missing layer
+    /// directories are unpacked again. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `container` is not 64 hex digits or already has a root file system, the image or a layer is
+    /// missing, or the store cannot be written.
     pub fn prepare_rootfs(self: &Arc<Self>, container: &str, image: &ImageId) -> Result<Rootfs> {
         check_id(container)?;
         let lease = self.narrow_lease();
@@ -52,8 +57,8 @@ impl Store {
             if state.containers.contains_key(container) {
                 return Err(Error::RootfsExists(container.to_owned()));
             }
-            // The lease keeps the files. But if the image was removed meanwhile, that client was told that
-            // nobody uses it.
+            // The lease preserves the files, but a concurrent removal already succeeded because the image was
+            // unused.
             if !state.images.contains_key(&image.digest()) {
                 return Err(Error::NoSuchImage(image.to_string()));
             }
@@ -65,7 +70,8 @@ impl Store {
         kept.map(|()| rootfs)
     }
 
-    /// As [`Store::whole_chain`], for a record that must not survive a crash of the machine without the layers.
+    /// Calls [`Store::whole_chain`] and flushes the layers, so that a durable record can safely reference
+    /// them.
     fn durable_chain(&self, image: &ImageId) -> Result<Vec<Digest>> {
         let chain = self.whole_chain(image)?;
         if self.catalog.is_unsynced(image, &chain) {
@@ -74,7 +80,7 @@ impl Store {
         Ok(chain)
     }
 
-    /// The chain ids of an image, lowest first. Layers that were lost on disk are unpacked again.
+    /// Returns an image's chain IDs, base layer first, unpacking any layers whose directory is missing.
     pub(crate) fn whole_chain(&self, image: &ImageId) -> Result<Vec<Digest>> {
         let record = self.catalog.read().images.get(&image.digest()).cloned();
         let record = record.ok_or_else(|| Error::NoSuchImage(image.to_string()))?;
@@ -92,8 +98,13 @@ impl Store {
         Ok(chain)
     }
 
-    /// Protects the layers of another image that a container mounts, until its root file system is removed.
-    /// Blocks.
+    /// Protects the layers of an image that a container mounts, until the container's root file system is
+    /// removed. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container has no root file system, the image or a layer is missing, or the catalog cannot
+    /// be written.
     pub fn hold_image(self: &Arc<Self>, container: &str, image: &ImageId) -> Result<()> {
         let lease = self.narrow_lease();
         lease.claim([image.digest()]);
@@ -109,8 +120,14 @@ impl Store {
         })
     }
 
-    /// The folders of an image that [`Store::hold_image`] protects for a container, topmost first. The first
-    /// one is empty, so there are always two, and `/` looks like that of a container.
+    /// Returns the layer directories of an image held by [`Store::hold_image`], topmost first.
+    ///
+    /// An empty directory is prepended, which provides the second lower directory that overlayfs requires and
+    /// gives `/` the same attributes as in a container.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container has no root file system or does not hold `image`.
     pub fn held_image(&self, container: &str, image: &ImageId) -> Result<Vec<PathBuf>> {
         let record = self.container_record(container)?;
         let mounted = record.mounted.iter().find(|mounted| mounted.image == *image);
@@ -121,14 +138,14 @@ impl Store {
 
     fn make_dirs(&self, container: &str, chain: &[Digest]) -> Result<Rootfs> {
         let dir = self.container_dir(container);
-        // Without a record it is a leftover.
+        // An existing directory has no record, so it is stale.
         self.trash.discard(&dir)?;
         let rootfs = self.rootfs_of(container, chain);
         for path in [&dir, &rootfs.upper, &rootfs.work] {
-            fs::create_dir(path).map_err(Error::io("create folder", path))?;
+            fs::create_dir(path).map_err(Error::io("create directory", path))?;
         }
-        // The mount shows the attributes of the topmost folder as those of `/`. Layers from an older version
-        // may have others.
+        // overlayfs takes the attributes of `/` from the topmost directory. Layers from older versions may
+        // have different ones.
         set_plain_mode(&rootfs.upper)?;
         Ok(rootfs)
     }
@@ -138,8 +155,8 @@ impl Store {
         Rootfs { lower: self.lowers(chain), upper: dir.join("upper"), work: dir.join("work") }
     }
 
-    /// The folders of a chain, topmost first. An image without layers gets an empty folder, because overlayfs
-    /// needs one.
+    /// Returns a chain's layer directories, topmost first. An empty chain yields an empty directory, because
+    /// overlayfs needs a lower layer.
     pub(crate) fn lowers(&self, chain: &[Digest]) -> Vec<PathBuf> {
         if chain.is_empty() {
             return vec![self.dir().join("empty")];
@@ -147,23 +164,35 @@ impl Store {
         chain.iter().rev().map(|chain| self.layer_diff(chain)).collect()
     }
 
-    /// The root file system of a container that has one.
+    /// Returns a container's overlayfs directories.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NoRootfs`] if the container has no root file system.
     pub fn rootfs(&self, container: &str) -> Result<Rootfs> {
         let record = self.container_record(container)?;
         Ok(self.rootfs_of(container, &record.chain))
     }
 
-    /// The folders of the layers below a container, topmost first.
+    /// Returns a container's image layer directories, topmost first.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NoRootfs`] if the container has no root file system.
     pub fn rootfs_lowers(&self, container: &str) -> Result<Vec<PathBuf>> {
         Ok(self.lowers(&self.container_record(container)?.chain))
     }
 
-    /// The image that a container was made from. It may have been removed since.
+    /// Returns the image that a container was created from, which may no longer exist.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NoRootfs`] if the container has no root file system.
     pub fn container_image(&self, container: &str) -> Result<ImageId> {
         Ok(self.container_record(container)?.image)
     }
 
-    /// The containers that have a root file system here.
+    /// Returns the IDs of all containers that have a root file system.
     pub fn rootfs_containers(&self) -> Vec<String> {
         self.catalog.read().containers.keys().cloned().collect()
     }
@@ -173,23 +202,28 @@ impl Store {
         found.ok_or_else(|| Error::NoRootfs(container.to_owned()))
     }
 
-    /// Removes a container's root file system: it is renamed now, and deleted in the background. Does nothing
-    /// if there is none. It must no longer be mounted.
+    /// Moves a container's root file system, if any, to the trash for background deletion. It must be
+    /// unmounted.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `container` is not a valid ID, the catalog cannot be written, or files cannot be removed.
     pub fn remove_rootfs(&self, container: &str) -> Result<()> {
         check_id(container)?;
-        // An image that was just made of the container must not be lost together with it.
+        // Flush a freshly committed image first, so that a crash cannot lose both it and the container.
         if self.catalog.has_unsynced_child(container) {
             self.flush()?;
         }
-        // If the machine crashes, the record is there again, and the engine removes it, because it has none.
+        // If a host crash restores the record, the engine removes it again because the container no longer
+        // exists.
         let removed = self.catalog.change_unsynced(FLUSH_DELAY, |state| {
             let found = state.containers.get(container).cloned();
             let changes = found.iter().map(|_| Change::RemoveContainer(container.to_owned())).collect();
             Ok::<_, Error>((changes, found))
         })?;
-        // If the process ends now, the folder has no record, and the next open removes it.
+        // After a crash here, the unrecorded directory is removed when the store is next opened.
         self.trash.discard(&self.container_dir(container))?;
-        // Only the last user of layers without an image leaves something to collect.
+        // Garbage collection is needed only if the container used an image that has been deleted.
         let gone = |image: &ImageId| !self.catalog.read().images.contains_key(&image.digest());
         let orphaned = removed
             .is_some_and(|record| gone(&record.image) || record.mounted.iter().any(|m| gone(&m.image)));
@@ -199,7 +233,11 @@ impl Store {
         Ok(())
     }
 
-    /// A container's size on disk. Walks its upper folder. Blocks.
+    /// Computes a container's disk usage by walking its upper directory. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container has no root file system or the directory cannot be traversed.
     pub fn container_size(&self, container: &str) -> Result<ContainerSize> {
         let record = self.container_record(container)?;
         let upper = self.container_dir(container).join("upper");
@@ -211,7 +249,7 @@ impl Store {
     }
 }
 
-/// The id becomes a folder's name, so only an id is accepted.
+/// Validates a container ID before it is used as a directory name.
 fn check_id(container: &str) -> Result<()> {
     match gantry_model::id::ContainerId::parse(container) {
         Ok(_) => Ok(()),

@@ -1,4 +1,4 @@
-//! Saving writes images as one archive that is both an OCI layout and readable by `docker load`.
+//! Saves images to an archive that is both an OCI layout and readable by `docker load`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -31,28 +31,45 @@ struct SelectedImage {
 type Group = Vec<SelectedImage>;
 
 impl Store {
-    /// Writes images as an archive. A name with a tag saves that name; a repository saves all its tags; an id saves the
-    /// image without a name. Blocks.
+    /// Writes images to an archive. Performs blocking I/O.
+    ///
+    /// A tag saves that tag, a repository name saves all its tags, and an ID saves the image untagged.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a name is unknown or ambiguous, a layer is unreadable or was modified, or writing to `out`
+    /// fails.
     pub fn save(self: &Arc<Self>, names: &[String], out: &mut dyn Write) -> Result<()> {
         let _lease = self.lease();
         self.write_archive(&self.choose_saved(names, None)?, &BTreeSet::new(), out)
     }
 
-    /// As [`Store::save`], as a stream of pieces, and perhaps only the images for one platform. The work ends when the
-    /// receiver is gone.
+    /// Streams an archive like [`Store::save`], optionally restricted to one platform. Dropping the receiver
+    /// cancels the export.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a name is unknown or ambiguous or has no image for `platform`. Later errors are sent through
+    /// the stream.
     pub fn save_stream(
         self: &Arc<Self>,
         names: &[String],
         platform: Option<&Platform>,
     ) -> Result<mpsc::Receiver<io::Result<Bytes>>> {
-        // The lease comes first: chosen images must not be collected before they are written.
+        // Take the lease first, so that the selected images cannot be garbage-collected before they are
+        // written.
         let lease = self.lease();
         let chosen = self.choose_saved(names, platform)?;
         Ok(self.stream(chosen, BTreeSet::new(), lease))
     }
 
-    /// Writes images as an archive in which they have these names. Several are one image for several platforms. The reader
-    /// has the layers with these chain ids already.
+    /// Streams an archive that contains `images` as the platform variants of one image called `names`. Layers
+    /// whose chain IDs are in `known` are omitted.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an image does not exist or its config is unreadable. Later errors are sent through the
+    /// stream.
     pub fn save_as(
         self: &Arc<Self>,
         images: &[ImageId],
@@ -74,7 +91,7 @@ impl Store {
         known: BTreeSet<Digest>,
         lease: Lease,
     ) -> mpsc::Receiver<io::Result<Bytes>> {
-        // The reader may take long, so everything else may be evicted from now on.
+        // Narrow the lease so that a slow reader does not block the eviction of other images.
         let narrow = self.narrow_lease();
         narrow.claim(chosen.iter().flatten().map(|chosen| chosen.id.digest()));
         drop(lease);
@@ -127,13 +144,13 @@ impl Store {
         Ok(vec![(self.resolve(name)?, None)])
     }
 
-    /// Layers whose chain id is known stay out of the archive.
+    /// Writes the archive, omitting layers whose chain IDs are in `known`.
     fn write_archive(&self, groups: &[Group], known: &BTreeSet<Digest>, out: &mut dyn Write) -> Result<()> {
         write_dir(out, "blobs", 0).map_err(failed)?;
         write_dir(out, "blobs/sha256", 0).map_err(failed)?;
         let mut written = BTreeSet::new();
         let (mut index, mut list) = (Vec::new(), Vec::new());
-        // Docker gives a name to the last image that has it, so that for this host comes last.
+        // Docker assigns a tag to the last image that lists it, so write the host's variant last.
         for image in groups.iter().flat_map(|group| group.iter().rev()) {
             let layers: Vec<Digest> = image.record.layers.iter().map(|layer| layer.blob.digest).collect();
             let chains = image.record.chain();
@@ -171,7 +188,7 @@ impl Store {
         };
         let index = serde_json::to_vec(&index);
         let list = serde_json::to_vec(&list);
-        let invalid = |error| Error::archive_because("save images", "a document can't be written", error);
+        let invalid = |error| Error::archive_because("save images", "JSON serialization failed", error);
         for (name, text) in [
             ("index.json", index.map_err(invalid)?),
             ("manifest.json", list.map_err(invalid)?),
@@ -182,8 +199,7 @@ impl Store {
         out.write_all(&[0; 1024]).map_err(Error::io("write", "archive"))
     }
 
-    /// Writes the documents about an image: what is stated about it, and the index if it has more than its manifest. Gives
-    /// its entries in the archive's own index.
+    /// Writes an image's attestations and, if needed, a nested index. Returns its entries for `index.json`.
     fn write_entries(
         &self,
         group: &Group,
@@ -200,7 +216,7 @@ impl Store {
         }
         let mut entry = first.record.manifest.clone();
         if group.len() > 1 || !attested.is_empty() {
-            // Readers that want one image expect one entry, so statements are never beside it at the top.
+            // Single-image readers expect one top-level entry, so attestations go in a nested index.
             let index = self.index_of(group.iter().map(|image| (&image.id, &image.record)), attested)?;
             entry = Descriptor::new(OCI_INDEX, Digest::from_content(&index), index.len() as u64);
             documents.push(index);
@@ -215,7 +231,7 @@ impl Store {
     }
 }
 
-/// The entries of an image or an index: one for each name, or one without a name.
+/// Returns one index entry per name, or a single unnamed entry if there are no names.
 fn index_entries(plain: &Descriptor, names: &BTreeSet<Reference>) -> Vec<Descriptor> {
     if names.is_empty() {
         return vec![plain.clone()];
@@ -232,14 +248,15 @@ fn index_entries(plain: &Descriptor, names: &BTreeSet<Reference>) -> Vec<Descrip
 }
 
 fn failed(error: PackError) -> Error {
-    Error::archive_because("save images", "the archive can't be written", error)
+    Error::archive_because("save images", "the archive cannot be written", error)
 }
 
 fn blob_path(digest: &Digest) -> String {
     format!("blobs/sha256/{}", digest.hex())
 }
 
-/// Runs `write` on a thread of its own, and gives what it writes in pieces. The work ends when the receiver is gone.
+/// Runs `write` on a blocking thread and streams its output in chunks. Dropping the receiver makes further
+/// writes fail.
 pub fn in_chunks(
     write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
 ) -> mpsc::Receiver<io::Result<Bytes>> {
@@ -247,14 +264,14 @@ pub fn in_chunks(
     gantry_task::spawn_blocking(move || {
         let mut out = io::BufWriter::with_capacity(128 * 1024, ChunkWriter(pieces.clone()));
         if let Err(error) = write(&mut out).and_then(|()| out.flush()) {
-            // The beginning is already sent, so only a broken stream can report the failure.
+            // Output has already been sent, so the error must be reported through the stream.
             let _ = pieces.blocking_send(Err(error));
         }
     });
     receiver
 }
 
-/// Sends what is written as pieces.
+/// A writer that sends each write to a channel.
 struct ChunkWriter(mpsc::Sender<io::Result<Bytes>>);
 
 impl Write for ChunkWriter {

@@ -1,8 +1,12 @@
-//! Signed images: whose signatures an image needs, and whether it has them (docs/signatures.md).
+//! Image signature verification (docs/signatures.md).
 //!
-//! `policy` finds the rule for a name. `find` fetches what the registry has, and `cosign` and `notation` read it into one
-//! form, a [`Signature`] that is known to be about the right digest. `signer` says who has made it, and `tally` for whom it
-//! counts. Everything from the registry is foreign: it is limited in number and size, and a signature that can't be read is only one that does not count.
+//! - `policy` selects the rule for an image name.
+//! - `find` fetches the signatures from the registry.
+//! - `cosign` and `notation` parse them into a [`Signature`] and check that it covers the right digest.
+//! - `signer` verifies a signature against a key or CA, and `tally` assigns signatures to the rule's signers.
+//!
+//! Registry data is untrusted and limited in count and size. A malformed signature is skipped rather than
+//! treated as fatal.
 
 mod cosign;
 mod find;
@@ -25,45 +29,45 @@ pub use policy::Policy;
 pub(crate) use policy::Rule;
 use tally::Tally;
 
-/// The most reasons in an error, and the most characters of each.
+/// Maximum number of rejection reasons in an error message.
 const MAX_REASONS: usize = 5;
 const MAX_REASON_LEN: usize = 300;
 
 /// A signature that a rule accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AcceptedSignature {
-    /// The rule's name for who has made it.
+    /// The signer's name in the rule.
     pub signer: String,
-    /// Its format.
+    /// The signature format, such as `cosign` or `notation JWS`.
     pub format: &'static str,
-    /// What it signs: the index, or the manifest of one platform.
+    /// Digest of the signed index or platform manifest.
     pub digest: Digest,
 }
 
-/// What a signature says, before anybody is believed.
+/// A parsed but unverified signature.
 struct Signature {
     format: &'static str,
     family: Family,
     /// The bytes that are signed.
     message: Vec<u8>,
     value: Vec<u8>,
-    /// The signer's certificate first. Empty for a plain key.
+    /// The certificate chain, leaf first. Empty for key-based signatures.
     chain: Vec<CertificateDer<'static>>,
 }
 
-/// How a key is used. The two tools pad for RSA and write ECDSA's numbers in different ways.
+/// The signing tool's conventions. The tools differ in RSA padding and ECDSA encoding.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Family {
     Cosign,
     Notation,
 }
 
-/// Why a signature in the registry counts for no signer.
+/// The reason a signature is unusable for any signer.
 #[derive(Debug, thiserror::Error)]
 enum Rejection {
-    #[error("list the signatures")]
+    #[error("failed to list the signatures")]
     List(#[source] crate::error::Error),
-    #[error("fetch a signature")]
+    #[error("failed to fetch a signature")]
     Fetch(#[source] ClientError),
     #[error("only {0} signatures were read")]
     TooMany(usize),
@@ -71,13 +75,13 @@ enum Rejection {
     Json { document: &'static str, source: serde_json::Error },
     #[error("a signature is for another image, {0}")]
     OtherImage(String),
-    #[error("a signature of cosign lacks a part")]
+    #[error("a cosign signature has a missing or malformed field")]
     MissingPart,
-    #[error("a payload is not that of an image's signature")]
+    #[error("a payload is not an image signature")]
     PayloadType,
-    #[error("a signature's certificate")]
+    #[error("a signature has an invalid certificate")]
     Certificate(#[source] pem::Error),
-    #[error("a bundle is an attestation and no signature")]
+    #[error("a bundle is an attestation, not a signature")]
     Attestation,
     #[error("a JWS envelope is not valid")]
     Jws(#[source] base64::DecodeError),
@@ -87,15 +91,15 @@ enum Rejection {
     UnknownType { content_type: String, scheme: String },
     #[error("a signature has the critical header {0}, which is not supported")]
     CriticalHeader(String),
-    #[error("a signature has expired at {0}")]
+    #[error("a signature expired at {0}")]
     Expired(Timestamp),
 }
 
-/// A signature, or why it does not count.
+/// A parsed signature or the reason it was rejected.
 type ParsedSignature = Result<Signature, Rejection>;
 
 impl Rule {
-    /// Returns the signatures by which an image meets the rule. Each of the digests determines all of its content.
+    /// Returns the signatures that satisfy the rule. A signature on any of `digests` covers the whole image.
     pub(crate) async fn check(
         &self,
         client: &Client,
@@ -109,7 +113,7 @@ impl Rule {
                     Ok(signature) => self.evaluate(&signature, digest, now, &mut tally),
                     Err(reason) => tally.reasons.push((None, chain(&reason))),
                 }
-                // Some hundred signatures of RSA take a while.
+                // Yield, because verifying hundreds of RSA signatures would block the runtime.
                 tokio::task::yield_now().await;
             }
             let accepted: Vec<AcceptedSignature> = tally.accepted().into_iter().flatten().cloned().collect();
@@ -127,8 +131,11 @@ impl Rule {
                 Ok(key) => {
                     tally.fitting[number]
                         .push((key, AcceptedSignature { signer: name.clone(), format, digest: *digest }));
-                    // This is told only if the signer is missing all the same.
-                    format!("a signature ({format}) fits {name}, but its key counts for another signer")
+                    // Reported only if this signer ends up without a signature.
+                    format!(
+                        "a signature ({format}) matches {name}, but its key is already counted for another \
+                         signer"
+                    )
                 }
                 Err(reason) => format!("a signature ({format}) is not by {name}: {}", chain(&reason)),
             };
@@ -151,7 +158,7 @@ impl Rule {
     }
 }
 
-/// The reasons as one line for a terminal.
+/// Formats the rejection reasons as one line that is safe to print to a terminal.
 fn format_reasons(mut reasons: Vec<String>, missing: &[&str]) -> String {
     reasons.sort();
     reasons.dedup();
@@ -159,18 +166,18 @@ fn format_reasons(mut reasons: Vec<String>, missing: &[&str]) -> String {
         reason.chars().filter(|one| !one.is_control()).take(MAX_REASON_LEN).collect::<String>()
     };
     match reasons.as_slice() {
-        _ if missing.is_empty() => "no signature can change that".to_owned(),
-        [] => "there is none".to_owned(),
+        _ if missing.is_empty() => "the rule lists no signers".to_owned(),
+        [] => "no signature was found".to_owned(),
         all => all.iter().take(MAX_REASONS).map(plain).collect::<Vec<_>>().join("; "),
     }
 }
 
-/// Reads JSON for a [`ParsedSignature`].
+/// Parses JSON, mapping errors to a [`Rejection`].
 fn parse<'a, T: serde::Deserialize<'a>>(document: &'static str, text: &'a [u8]) -> Result<T, Rejection> {
     serde_json::from_slice(text).map_err(|source| Rejection::Json { document, source })
 }
 
-/// Refuses a signature of something else, which anybody can copy beside an image.
+/// Checks that a signature covers `digest`, because anyone can attach another image's signature.
 fn is_about(signed: &str, digest: &Digest) -> Result<(), Rejection> {
     if signed == digest.to_string() { Ok(()) } else { Err(Rejection::OtherImage(signed.to_owned())) }
 }

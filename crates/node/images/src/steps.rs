@@ -1,11 +1,10 @@
-//! Steps of builds: the layers that they made, kept for later builds.
+//! The local build cache: layers produced by build steps.
 //!
-//! A step writes into a draft, a folder over the layers below. When the step has succeeded, that folder becomes a layer
-//! without being copied. A draft whose process died is removed by the next open.
+//! A step writes to a draft, an overlayfs upper directory that becomes a layer without copying when the step
+//! succeeds. Drafts left by a crash are removed when the store is next opened.
 //!
-//! To wait for the disk after each step would take longer than most steps. So steps, layers and new images become durable
-//! together: at the end of a build, and every second of a long one. If this process dies, nothing is lost. If the machine
-//! crashes, the steps and images of the last moment are missing.
+//! Syncing after each step would take longer than most steps, so records are flushed every second and at the
+//! end of a build. A process crash loses nothing; a host crash loses the most recent steps and images.
 
 use std::fs;
 use std::path::PathBuf;
@@ -23,8 +22,8 @@ use crate::plain_layers;
 use crate::store::lease::{Lease, LeaseScope};
 use crate::store::{Store, set_plain_mode};
 
-/// Keeps everything in the store from being collected, as long as a build needs layers that no record names. When it is
-/// dropped, the build's steps become durable in the background.
+/// A guard that suspends garbage collection while a build uses unrecorded layers. Dropping it starts a
+/// background flush.
 #[derive(Debug)]
 pub struct BuildLease {
     store: Arc<Store>,
@@ -37,7 +36,7 @@ impl Drop for BuildLease {
     }
 }
 
-/// The folders into which one step writes.
+/// The temporary directories of a running build step.
 #[derive(Debug)]
 pub struct Draft {
     store: Arc<Store>,
@@ -45,12 +44,12 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// What is written: an upper folder of overlayfs.
+    /// Returns the overlayfs upper directory.
     pub fn upper(&self) -> PathBuf {
         self.dir.join("diff")
     }
 
-    /// The folder beside it that overlayfs needs.
+    /// Returns the overlayfs work directory.
     pub fn work(&self) -> PathBuf {
         self.dir.join("work")
     }
@@ -62,48 +61,61 @@ impl Drop for Draft {
             && let Err(error) = self.store.trash.discard(&self.dir)
         {
             let error = gantry_model::error::chain(&error);
-            tracing::warn!(error, dir = %self.dir.display(), "remove the files of a step that has no result");
+            tracing::warn!(error, dir = %self.dir.display(), "failed to remove a build step's temporary files");
         }
     }
 }
 
-/// How often and when steps were used is recorded with this precision, because each record costs a write.
+/// Minimum interval between updates of a step's usage record, to limit catalog writes.
 const USAGE_PRECISION_SECS: i64 = 60;
 
 impl Store {
-    /// Keeps the collector away until the hold is dropped.
+    /// Suspends garbage collection for a build until the returned lease is dropped.
     pub fn hold(self: &Arc<Self>) -> BuildLease {
         BuildLease { store: Arc::clone(self), _lease: Lease::new(self, LeaseScope::Builds) }
     }
 
-    /// The layers of an image, lowest first, all of them unpacked. Blocks.
+    /// Returns an image's layers, base layer first, unpacking them if necessary. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image does not exist, its config is unreadable, or a layer is missing or cannot be
+    /// unpacked.
     pub fn layers_of(self: &Arc<Self>, image: &ImageId) -> Result<Vec<LayerRef>> {
         self.leases.lock().claim_for_builds(image.digest(), &[]);
         self.whole_chain(image)?;
         self.record_image_use(image, Timestamp::now());
         let layers = self.image(image)?.record.layers;
-        // The user may remove the image, and then the layers are still needed.
+        // The build needs the layers even if the user removes the image.
         self.leases.lock().claim_for_builds(image.digest(), &layers);
         Ok(layers)
     }
 
-    /// The folders of these layers, topmost first; never empty.
+    /// Returns the directories of `layers`, topmost first. The result is never empty.
     pub fn dirs_of(&self, layers: &[LayerRef]) -> Vec<PathBuf> {
         self.lowers(&chain_of(layers))
     }
 
-    /// New folders for a step to write into.
+    /// Creates the writable directories for a build step.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the temporary directories cannot be created.
     pub fn draft(self: &Arc<Self>) -> Result<Draft> {
         let draft = Draft { store: Arc::clone(self), dir: self.tmp_dir()? };
         for path in [draft.upper(), draft.work()] {
-            fs::create_dir(&path).map_err(Error::io("create folder", &path))?;
+            fs::create_dir(&path).map_err(Error::io("create directory", &path))?;
             set_plain_mode(&path)?;
         }
         Ok(draft)
     }
 
-    /// Makes a draft the layer above `below`, and records the step that made it. Nothing may be mounted on it any more.
-    /// Blocks.
+    /// Commits a draft as a layer on top of `below` and caches it under `key`. The draft must be unmounted.
+    /// Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the draft cannot be read or moved, or the catalog cannot be written.
     pub fn keep_draft(
         self: &Arc<Self>,
         draft: Draft,
@@ -130,12 +142,16 @@ impl Store {
         Ok(record)
     }
 
-    /// Makes everything durable. Blocks.
+    /// Blocks until all images, layers and build steps are durable.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the files cannot be synced or the catalog cannot be written.
     pub fn flush(&self) -> Result<()> {
         Ok(self.catalog.flush()?)
     }
 
-    /// The result of a step with this key, if all of its layers still exist.
+    /// Returns the cached result for `key` if all its layers still exist.
     pub fn step(&self, key: &Digest) -> Option<StepRecord> {
         let mut leases = self.leases.lock();
         let state = self.catalog.read();
@@ -144,7 +160,11 @@ impl Store {
         record.chain().iter().all(|chain| state.layers.contains_key(chain)).then(|| record.clone())
     }
 
-    /// Notes that a build used these steps.
+    /// Records that a build used these cached steps.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the catalog cannot be written.
     pub fn record_use(&self, keys: &[Digest]) -> Result<()> {
         let now = Timestamp::now();
         self.catalog.change(|state| {
@@ -158,17 +178,21 @@ impl Store {
         })
     }
 
-    /// All recorded steps.
+    /// Returns all build cache entries with their keys.
     pub fn steps(&self) -> Vec<(Digest, StepRecord)> {
         self.catalog.read().steps.iter().map(|(key, record)| (*key, record.clone())).collect()
     }
 
-    /// The chain ids of all layers that images have.
+    /// Returns the chain IDs of all image layers.
     pub fn chains(&self) -> Vec<Digest> {
         self.catalog.read().images.values().flat_map(ImageRecord::chain).collect()
     }
 
-    /// Forgets steps, and removes layers that nothing else needs. Blocks.
+    /// Removes build cache entries and garbage-collects their layers. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the catalog cannot be written or files cannot be removed.
     pub fn forget_steps(&self, keys: &[Digest]) -> Result<()> {
         self.catalog.change(|state| {
             let known = keys.iter().filter(|key| state.steps.contains_key(key));
@@ -177,7 +201,13 @@ impl Store {
         self.gc().map(drop)
     }
 
-    /// Records an image that a build made, and gives it these names. The configuration must name the layers. Blocks.
+    /// Records a built image and tags it with `names`. `config` must list the diff IDs of `layers`. Performs
+    /// blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a layer has been removed, a tag cannot be assigned, or the blobs or catalog cannot be
+    /// written.
     pub fn put_built(
         self: &Arc<Self>,
         config: &ImageConfig,

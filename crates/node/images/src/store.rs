@@ -1,19 +1,19 @@
-//! The store keeps images, layers and the root file systems of containers in one folder of this node.
+//! The on-disk store for a node's images, layers and container root file systems.
 //!
 //! ```text
 //! lock                      held by the process that has the store open
-//! catalog.redb              which images, names, layers and containers there are
-//! catalog.journal           records that are not in it yet
-//! blobs/sha256/<digest>     manifests, configurations and packed layers
-//! layers/<chain id>/diff    unpacked layers, never changed
+//! catalog.redb              records of images, names, layers and containers
+//! catalog.journal           records not yet committed to catalog.redb
+//! blobs/sha256/<digest>     manifests, configs and compressed layers
+//! layers/<chain id>/diff    unpacked, immutable layers
 //! containers/<id>/{upper,work}
-//! partial/<digest>          downloads to be resumed
-//! tmp/  trash/              on the way in, on the way out; emptied by the next open
+//! partial/<digest>          resumable downloads
+//! tmp/  trash/              staging and pending deletion; emptied on open
 //! ```
 //!
-//! An object becomes visible only when it is complete: files come first, then the record. It survives the death of
-//! the process at once, and a crash of the machine soon ([`Store::flush`]).
-//! Leftovers of a process that died are either resumed (partial), or have no record and are removed.
+//! Files are written before their record, so only complete objects are visible. An object survives a process
+//! crash immediately, and a host crash after the next flush ([`Store::flush`]). Unrecorded files left by a
+//! crash are removed, except for resumable downloads.
 
 pub(crate) mod lease;
 
@@ -40,10 +40,10 @@ use crate::unpack::Limits;
 
 /// How long an interrupted download is kept for resumption.
 const PARTIAL_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
-/// The list beside the layer's files; NULs separate the names.
+/// Name of the file that lists a layer's implied directories, separated by NUL bytes.
 pub(crate) const IMPLIED_DIRS_FILE: &str = "implied";
 
-/// The images of a node; see the module text.
+/// A node's images, layers, build cache and container root file systems.
 #[derive(Debug)]
 pub struct Store {
     dir: PathBuf,
@@ -53,27 +53,28 @@ pub struct Store {
     pub(crate) limits: Limits,
     pub(crate) leases: Mutex<Leases>,
     pub(crate) reclaimer: OnceLock<Arc<dyn SpaceReclaimer>>,
-    /// Held by a task over a whole download.
+    /// Per-blob locks, held for the duration of a download.
     downloads: Locks<tokio::sync::Mutex<()>>,
-    /// Held by a thread while it unpacks. This is not tokio's lock, which panics when a thread of the runtime
-    /// takes it.
+    /// Per-layer locks, held while unpacking. Tokio's mutex would panic if locked synchronously on a runtime
+    /// thread.
     chains: Locks<Mutex<()>>,
-    /// Held as long as the store lives.
+    /// The file lock that keeps other processes out of the store.
     _lock: File,
 }
 
-/// Whoever makes room on the disk.
+/// A hook that frees disk space before a pull.
 pub trait SpaceReclaimer: std::fmt::Debug + Send + Sync {
-    /// A pull waits for this before it writes. [`Store::pending_bytes`] includes its bytes.
+    /// Frees space for a pull, which waits for completion before writing. Its size is included in
+    /// [`Store::pending_bytes`].
     fn reclaim(&self) -> BoxFuture<'static, ()>;
 }
 
-/// Locks by digest, which exist as long as somebody holds them.
+/// Per-digest locks that are created on demand and freed when unused.
 #[derive(Debug, Default)]
 pub struct Locks<L>(Mutex<HashMap<Digest, Weak<L>>>);
 
 impl<L: Default> Locks<L> {
-    /// The lock for a digest.
+    /// Returns the lock for `digest`, creating it if necessary.
     pub fn get(&self, digest: &Digest) -> Arc<L> {
         let mut locks = self.0.lock();
         if let Some(found) = locks.get(digest).and_then(Weak::upgrade) {
@@ -87,24 +88,33 @@ impl<L: Default> Locks<L> {
 }
 
 impl Store {
-    /// Opens or creates the store in `dir`, with the default limits on archives.
+    /// Opens or creates the store in `dir` with the default archive limits.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Locked`] if another process has the store open. Also fails if the directory or
+    /// catalog cannot be read or written.
     pub fn open(dir: impl AsRef<Path>) -> Result<Arc<Store>> {
         Store::open_with(dir, Limits::default())
     }
 
-    /// Opens or creates the store in `dir`. Removes the unfinished work of an earlier process, and checks
-    /// that everything in the catalog exists. Blocks on the disk.
+    /// Opens or creates the store in `dir`, cleans up after any crash and reconciles the catalog with the
+    /// disk. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Locked`] if another process has the store open. Also fails if the directory or
+    /// catalog cannot be read or written.
     pub fn open_with(dir: impl AsRef<Path>, limits: Limits) -> Result<Arc<Store>> {
         let dir = dir.as_ref().to_path_buf();
         for name in ["layers", "containers", "tmp", "empty"] {
             let path = dir.join(name);
-            fs::create_dir_all(&path).map_err(Error::io("create folder", &path))?;
+            fs::create_dir_all(&path).map_err(Error::io("create directory", &path))?;
         }
-        // A user of the host must not run the set-user-id programs of images, or read their files
-        // (CVE-2021-41091).
+        // Host users must not be able to read image files or run their setuid executables (CVE-2021-41091).
         fs::set_permissions(&dir, fs::Permissions::from_mode(0o700))
             .map_err(Error::io("change mode of", &dir))?;
-        // The topmost layer of mounted images. Their `/` has its attributes.
+        // This is the top layer of image mounts, so it determines the attributes of their root.
         set_plain_mode(&dir.join("empty"))?;
         let guard = take_lock(&dir)?;
         let trash = Trash::open(dir.join("trash"))?;
@@ -126,22 +136,22 @@ impl Store {
             _lock: guard,
         };
         store.check()?;
-        // Layers and blobs of an interrupted pull are kept as long as its last part.
+        // Keep the completed layers of an interrupted pull as long as its partial downloads.
         store.gc_older_than(Some(SystemTime::now() - PARTIAL_TTL))?;
         Ok(Arc::new(store))
     }
 
-    /// The store's folder.
+    /// Returns the store's root directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The blobs.
+    /// Returns the underlying blob store.
     pub fn content(&self) -> &ContentStore {
         &self.content
     }
 
-    /// The folder of an unpacked layer's files.
+    /// Returns the directory that contains an unpacked layer's files.
     pub(crate) fn layer_diff(&self, chain: &Digest) -> PathBuf {
         self.layer_dir(chain).join("diff")
     }
@@ -154,34 +164,34 @@ impl Store {
         self.dir.join("containers").join(id)
     }
 
-    /// A new temporary folder. The caller renames or discards it.
+    /// Creates a temporary directory, which the caller must rename or discard.
     pub(crate) fn tmp_dir(&self) -> Result<PathBuf> {
         let path = self.dir.join("tmp").join(random_name());
-        fs::create_dir(&path).map_err(Error::io("create folder", &path))?;
+        fs::create_dir(&path).map_err(Error::io("create directory", &path))?;
         Ok(path)
     }
 
-    /// Keeps the collector away until the lease is dropped.
+    /// Blocks garbage collection and eviction until the lease is dropped.
     pub(crate) fn lease(self: &Arc<Self>) -> Lease {
         Lease::new(self, LeaseScope::All)
     }
 
-    /// The same for work that claims what it relies on. Everything else may be evicted meanwhile.
+    /// Blocks garbage collection, but protects only explicitly claimed content from eviction.
     pub(crate) fn narrow_lease(self: &Arc<Self>) -> Lease {
         Lease::new(self, LeaseScope::Claimed)
     }
 
-    /// The lock of one blob that is being fetched. The second caller finds what the first has fetched.
+    /// Returns the lock that deduplicates concurrent downloads of a blob.
     pub(crate) fn download_lock(&self, blob: &Digest) -> Arc<tokio::sync::Mutex<()>> {
         self.downloads.get(blob)
     }
 
-    /// The lock of one chain id. The second caller finds what the first has unpacked.
+    /// Returns the lock that deduplicates concurrent unpacking of a layer.
     pub(crate) fn chain_lock(&self, chain: &Digest) -> Arc<Mutex<()>> {
         self.chains.get(chain)
     }
 
-    /// Compares the catalog with the disk, once at open.
+    /// Reconciles the catalog with the disk when the store is opened.
     fn check(&self) -> Result<()> {
         self.catalog.change(|state| {
             let mut changes = Vec::new();
@@ -193,7 +203,7 @@ impl Store {
             changes.extend(lost_names.map(|(name, _)| Change::RemoveTag(name.clone())));
             for (id, record) in &state.images {
                 if let Some(what) = self.damage(state, &lost, id, record) {
-                    tracing::error!(image = %id, what, "an image is damaged on disk and is dropped");
+                    tracing::error!(image = %id, what, "removing an image that is corrupt on disk");
                     changes.extend(forget_image(state, ImageId::new(*id)));
                 }
             }
@@ -203,15 +213,15 @@ impl Store {
         self.restore_containers()
     }
 
-    /// A power loss may destroy the new folders of a container whose record is durable. The container then
-    /// gets empty ones, so that it can be started and removed like any other.
+    /// Re-creates container directories lost in a power failure, so that the container can still be started
+    /// and removed.
     fn restore_containers(&self) -> Result<()> {
         for id in self.catalog.read().containers.keys() {
             for name in ["upper", "work"] {
                 let path = self.container_dir(id).join(name);
                 if !path.is_dir() {
-                    tracing::warn!(container = %id, name, "a container's folder was lost and is made anew");
-                    fs::create_dir_all(&path).map_err(Error::io("create folder", &path))?;
+                    tracing::warn!(container = %id, name, "re-creating a missing container directory");
+                    fs::create_dir_all(&path).map_err(Error::io("create directory", &path))?;
                     set_plain_mode(&path)?;
                 }
             }
@@ -219,8 +229,8 @@ impl Store {
         Ok(())
     }
 
-    /// Why an image can't be used any more, if that is so. A layer that lost its folder is unpacked again
-    /// from its blob.
+    /// Returns the reason an image is unusable, if any. A missing layer directory is recoverable if its blob
+    /// exists.
     fn damage(
         &self,
         state: &State,
@@ -230,21 +240,20 @@ impl Store {
     ) -> Option<&'static str> {
         let whole = |digest: &Digest, size: u64| self.content.size(digest).is_ok_and(|found| found == size);
         if !whole(id, record.config_size) {
-            return Some("its configuration is missing or cut short");
+            return Some("its configuration is missing or truncated");
         }
         if !whole(&record.manifest.digest, record.manifest.size) {
-            return Some("its manifest is missing or cut short");
+            return Some("its manifest is missing or truncated");
         }
         let usable = |(chain, layer): (Digest, &crate::catalog::LayerRef)| {
             (state.layers.contains_key(&chain) && !lost.contains(&chain))
                 || whole(&layer.blob.digest, layer.blob.size)
         };
         let all = record.chain().into_iter().zip(&record.layers).all(usable);
-        (!all).then_some("a layer is missing both packed and unpacked")
+        (!all).then_some("both the blob and the directory of a layer are missing")
     }
 
-    /// Folders without a record are leftovers of a process that died between making and recording, or between
-    /// forgetting and removing.
+    /// Discards directories without a record, which a crash during creation or removal leaves behind.
     fn discard_unknown(&self) -> Result<()> {
         let state = self.catalog.read();
         let layers = self.dir.join("layers");
@@ -262,21 +271,26 @@ impl Store {
         Ok(())
     }
 
-    /// Removes layers and blobs that no image and no container needs. If work is in progress, this waits
-    /// until it is done. Returns how many bytes of blobs were removed.
+    /// Removes unreferenced layers and blobs, and returns the number of blob bytes freed.
+    ///
+    /// While any lease is held, returns 0 and defers garbage collection until the last one is released.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the catalog cannot be flushed or written, or files cannot be listed or removed.
     pub fn gc(&self) -> Result<u64> {
         self.gc_older_than(None)
     }
 
-    /// The same for what is older than a time.
+    /// Runs [`Store::gc`], restricted to content older than `than` if given.
     pub(crate) fn gc_older_than(&self, than: Option<SystemTime>) -> Result<u64> {
         let is_old =
             |stored: Option<SystemTime>| than.is_none_or(|than| stored.is_none_or(|time| time < than));
         let is_old_layer =
             |chain: &Digest| is_old(fs::metadata(self.layer_dir(chain)).and_then(|dir| dir.modified()).ok());
         let is_old_blob = |digest: &Digest| is_old(self.content.stat(digest).ok().map(|(_, stored)| stored));
-        // Files go only when the disk has what was decided before. Otherwise a crash of the machine could take an image together
-        // with the one that was made of it.
+        // Flush before deleting files. Otherwise a host crash could lose both an image and the image derived
+        // from it.
         let leases = loop {
             let mut leases = self.leases.lock();
             if leases.are_held() {
@@ -289,7 +303,8 @@ impl Store {
             drop(leases);
             self.flush()?;
         };
-        // The lease lock is held to the end, so that no new work begins to rely on removed content.
+        // Hold the lease lock throughout, so that no new operation starts using content that is being
+        // removed.
         let dead = self.catalog.change(|state| {
             let live = LiveSet::from_state(state);
             let dead: Vec<Digest> = state
@@ -319,8 +334,8 @@ impl Store {
         Ok(freed)
     }
 
-    /// Removes the parts that interrupted downloads left for resumption. Does nothing while work is in
-    /// progress, because that may be resuming them. Returns how many bytes were removed.
+    /// Removes partial downloads and returns the number of bytes freed. Does nothing while a lease is held,
+    /// because a pull may be resuming them.
     pub(crate) fn discard_partials(&self) -> Result<u64> {
         let leases = self.leases.lock();
         if leases.are_held() {
@@ -331,16 +346,16 @@ impl Store {
         Ok(freed)
     }
 
-    /// Whether an existing image has this layer packed in this blob. Then it is already proven that they
-    /// belong together.
+    /// Returns whether a local image already pairs this blob with this diff ID, in which case the pair has
+    /// been verified.
     pub(crate) fn knows_pair(&self, layer: &LayerRef) -> bool {
         let same =
             |known: &LayerRef| known.blob.digest == layer.blob.digest && known.diff_id == layer.diff_id;
         self.catalog.read().images.values().any(|image| image.layers.iter().any(same))
     }
 
-    /// Unpacks a layer and records it, unless it exists. `open` provides the packed bytes. The caller must
-    /// hold the lock of the chain id. Blocks.
+    /// Creates and records a layer unless it exists. `make` populates its directory. The caller must hold the
+    /// chain lock. Performs blocking I/O.
     pub(crate) fn make_layer(
         &self,
         chain: &Digest,
@@ -352,7 +367,7 @@ impl Store {
         let dir = self.tmp_dir()?;
         let result = self.make_layer_in(&dir, chain, make);
         if result.is_err() {
-            // If only the last steps failed, the folder was already moved, and the next open removes it.
+            // If the directory was already moved into place, it is removed when the store is next opened.
             let _ = self.trash.discard(&dir);
         }
         result
@@ -365,21 +380,20 @@ impl Store {
         make: impl FnOnce(&Path) -> Result<UnpackedLayer>,
     ) -> Result<LayerRecord> {
         let diff = dir.join("diff");
-        fs::create_dir(&diff).map_err(Error::io("create folder", &diff))?;
+        fs::create_dir(&diff).map_err(Error::io("create directory", &diff))?;
         set_plain_mode(&diff)?;
         let layer = make(&diff)?;
         self.commit_layer(dir, chain, &layer)
     }
 
-    /// Gives an unpacked folder its place in the chain, and records it loosely. The caller must hold the lock of
-    /// the chain id.
+    /// Moves an unpacked layer into place and adds an unsynced record. The caller must hold the chain lock.
     pub(crate) fn commit_layer(
         &self,
         dir: &Path,
         chain: &Digest,
         layer: &UnpackedLayer,
     ) -> Result<LayerRecord> {
-        // The lowest layer (its chain id is its diff id) inherits nothing.
+        // A base layer, whose chain ID equals its diff ID, inherits nothing.
         if *chain != layer.diff_id {
             write_implied_dirs(dir, &layer.content.implied)?;
         }
@@ -390,24 +404,24 @@ impl Store {
         Ok(record)
     }
 
-    /// Moves an unpacked folder to its place.
+    /// Moves an unpacked layer to its final directory.
     pub(crate) fn place_layer(&self, dir: &Path, chain: &Digest) -> Result<()> {
         let target = self.layer_dir(chain);
-        // A folder without a record is left over from a failed attempt.
+        // An existing directory has no record and is left over from a failed attempt.
         self.trash.discard(&target)?;
         fs::rename(dir, &target).map_err(Error::io("rename to", &target))
     }
 
-    /// Unpacks a layer from a blob that is said to be its packed form. Blocks.
+    /// Verifies a stored blob against `diff_id` and unpacks it if necessary. Performs blocking I/O.
     pub(crate) fn unpack_blob(&self, chain: &Digest, blob: &Digest, diff_id: &Digest) -> Result<()> {
         if self.catalog.read().layers.contains_key(chain) {
-            // The layer came otherwise, so the claim may be a lie.
+            // The layer came from another source, so this blob still has to be verified.
             return self.check_diff_id(blob, diff_id);
         }
         self.layer_from_blob(chain, blob, diff_id).map(drop)
     }
 
-    /// Unpacks a layer from its blob in the store, unless it exists. Blocks.
+    /// Unpacks a stored blob unless the layer already exists. Performs blocking I/O.
     pub(crate) fn layer_from_blob(
         &self,
         chain: &Digest,
@@ -425,7 +439,7 @@ impl Store {
     }
 }
 
-/// Stores the list of implied folders in the folder of a new layer.
+/// Writes a new layer's list of implied directories.
 fn write_implied_dirs(layer: &Path, implied: &BTreeSet<PathBuf>) -> Result<()> {
     if implied.is_empty() {
         return Ok(());
@@ -462,12 +476,12 @@ fn names(dir: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Mode 755 whatever the umask, because a container sees it as the mode of its `/`.
+/// Sets mode 755 regardless of the umask, because containers see it as the mode of `/`.
 pub(crate) fn set_plain_mode(path: &Path) -> Result<()> {
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).map_err(Error::io("change mode of", path))
 }
 
-/// The changes that remove an image and all its names.
+/// Returns the changes that remove an image and all its names.
 pub(crate) fn forget_image(state: &State, image: ImageId) -> Vec<Change> {
     let tags =
         state.tags.iter().filter(|(_, id)| **id == image).map(|(name, _)| Change::RemoveTag(name.clone()));
@@ -478,7 +492,7 @@ pub(crate) fn forget_image(state: &State, image: ImageId) -> Vec<Change> {
     tags.chain(pins).chain(others).chain([Change::RemoveImage(image.digest())]).collect()
 }
 
-/// What images and containers need.
+/// The layers and blobs referenced by images, containers and the build cache.
 pub(crate) struct LiveSet {
     pub chains: std::collections::HashSet<Digest>,
     pub blobs: std::collections::HashSet<Digest>,
@@ -493,7 +507,7 @@ impl LiveSet {
             live.blobs.extend(record.layers.iter().map(|layer| layer.blob.digest));
             live.blobs.extend(record.statements.iter().flat_map(BTreeMap::values));
         }
-        // The index that a name was pulled by.
+        // Keep the indexes that digest references point to.
         live.blobs.extend(state.pins.keys().filter_map(Reference::digest));
         for container in state.containers.values() {
             live.chains.extend(&container.chain);

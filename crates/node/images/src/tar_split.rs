@@ -1,10 +1,11 @@
-//! The skeleton of a tar: all its bytes except the content of files. Together with the folder that the tar was unpacked
-//! into, it gives the same tar again, byte for byte. So a layer that came as a plain tar keeps its digest, and is
-//! neither stored twice nor compressed before somebody wants it.
+//! Tar-split metadata: every byte of a tar except the file contents.
 //!
-//! The file consists of records, compressed with zstd: a number of bytes, these bytes, the size of the file that follows
-//! in the tar, the length of its path, the path. Numbers are little-endian. A record without a path has bytes only.
-//! [`crate::pack::write_tar`] reads them back.
+//! Combined with the unpacked directory, it reproduces the tar exactly. An uncompressed layer therefore keeps
+//! its digest without being stored twice or compressed in advance.
+//!
+//! The file is a zstd-compressed sequence of records: the raw byte count, the raw bytes, the size of the file
+//! that follows in the tar, the path length and the path. Numbers are little-endian. A record with an empty
+//! path has only raw bytes. [`crate::pack::write_tar`] reads the records.
 
 use std::fmt;
 use std::fs::File;
@@ -12,17 +13,17 @@ use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-/// The file beside the layer's folder `diff`.
+/// Name of the metadata file, stored next to the layer's `diff` directory.
 const FILE_NAME: &str = "skeleton";
-/// A record has at most so many bytes of the tar.
+/// Number of buffered raw bytes after which a record is written.
 const MAX_RECORD_SIZE: usize = 1 << 20;
 
-/// Where the skeleton of a layer is, whose files are in `diff`.
+/// Returns the metadata path for the layer directory `diff`.
 pub(crate) fn path_of(diff: &Path) -> PathBuf {
     diff.with_file_name(FILE_NAME)
 }
 
-/// Forgets the skeleton of a layer that will be packed otherwise.
+/// Removes the metadata of a layer that will be repacked.
 pub(crate) fn discard(diff: &Path) -> io::Result<()> {
     match std::fs::remove_file(path_of(diff)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -30,11 +31,11 @@ pub(crate) fn discard(diff: &Path) -> io::Result<()> {
     }
 }
 
-/// Writes the skeleton of a tar that is being unpacked.
+/// A writer that records tar-split metadata during unpacking.
 pub(crate) struct Recorder {
     out: zstd::stream::write::Encoder<'static, File>,
     bytes: Vec<u8>,
-    /// The first failure. The reader of the tar hears of it at the end.
+    /// The first write error, which is deferred until [`Recorder::finish`].
     result: io::Result<()>,
 }
 
@@ -45,13 +46,13 @@ impl fmt::Debug for Recorder {
 }
 
 impl Recorder {
-    /// Begins the skeleton of a tar that is unpacked into `diff`.
+    /// Creates the metadata file for a tar that is unpacked into `diff`.
     pub fn create(diff: &Path) -> io::Result<Recorder> {
         let out = zstd::stream::write::Encoder::new(File::create_new(path_of(diff))?, 1)?;
         Ok(Recorder { out, bytes: Vec::new(), result: Ok(()) })
     }
 
-    /// The tar has these bytes here.
+    /// Records raw tar bytes, such as headers and padding.
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
         if self.bytes.len() >= MAX_RECORD_SIZE {
@@ -59,7 +60,7 @@ impl Recorder {
         }
     }
 
-    /// The tar has the content of this file here.
+    /// Records that the content of `path` comes next in the tar.
     pub fn file(&mut self, path: &Path, size: u64) {
         self.record(size, path);
     }
@@ -79,7 +80,7 @@ impl Recorder {
         self.bytes.clear();
     }
 
-    /// Ends the skeleton with the tar.
+    /// Writes the final record and returns any deferred error.
     pub fn finish(mut self) -> io::Result<()> {
         self.record(0, Path::new(""));
         self.result?;

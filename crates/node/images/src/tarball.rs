@@ -1,7 +1,7 @@
-//! A tarball is read as a stream of entries: ustar, GNU and PAX headers, and the sparse formats of GNU tar.
+//! A streaming tar reader that supports ustar, GNU and PAX headers and GNU sparse files.
 //!
-//! Nothing in it is trusted. Numbers are checked, side records are bounded, and reading never allocates by a
-//! size that the archive claims. [`crate::unpack`] decides what an entry means for a file system.
+//! Input is untrusted: numbers are validated, extended headers are bounded, and no allocation is sized by a
+//! value from the archive. [`crate::unpack`] extracts the entries.
 
 use std::io::{self, BufRead};
 use std::path::Path;
@@ -18,37 +18,38 @@ pub use header_error::HeaderError;
 pub use sparse::Segment;
 
 const BLOCK_SIZE: usize = 512;
-/// The largest long name or PAX record. The largest honest ones carry a few attributes of 64 KiB.
+/// Maximum size of a long name or PAX header. Legitimate ones hold at most a few 64 KiB xattrs.
 const MAX_EXTENDED_HEADER_SIZE: u64 = 1024 * 1024;
 
-/// An archive that can't be read.
+/// An error reading a tar archive.
 #[derive(Debug, thiserror::Error)]
 pub enum TarError {
-    /// The stream broke, or a step below it failed (decompression, digest).
-    #[error("read archive")]
+    /// The underlying reader failed, for example during decompression or verification.
+    #[error("failed to read archive")]
     Read(#[source] io::Error),
     /// The stream ended within an entry.
     #[error("archive is truncated")]
     Truncated,
-    /// The header block is no header.
+    /// A header is malformed.
     #[error("archive entry {entry}: {what}")]
     Header {
-        /// Which entry, counted from 0.
+        /// Zero-based index of the entry.
         entry: u64,
-        /// What is wrong.
+        /// The defect in the header.
         what: HeaderError,
     },
-    /// The archive's skeleton can't be written.
-    #[error("write the archive's skeleton")]
+    /// The tar-split metadata could not be written.
+    #[error("failed to write the archive's tar-split metadata")]
     TarSplit(#[source] io::Error),
-    /// A long name or PAX record is larger than any honest one.
+    /// A long name or PAX header exceeds the size limit.
     #[error(
-        "archive entry {entry}: a side record of {size} bytes, more than the {MAX_EXTENDED_HEADER_SIZE} that are accepted"
+        "archive entry {entry}: extended header of {size} bytes exceeds the limit of \
+         {MAX_EXTENDED_HEADER_SIZE}"
     )]
     SideRecord {
-        /// Which entry, counted from 0.
+        /// Zero-based index of the entry.
         entry: u64,
-        /// Its claimed size.
+        /// Declared size of the header in bytes.
         size: u64,
     },
 }
@@ -56,12 +57,12 @@ pub enum TarError {
 /// Result of reading an archive.
 pub type Result<T> = std::result::Result<T, TarError>;
 
-/// What an entry makes.
+/// The file type of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A file with content.
+    /// A regular file.
     File,
-    /// A second name of an earlier entry.
+    /// A hard link to another entry.
     HardLink,
     /// A symbolic link.
     Symlink,
@@ -78,46 +79,46 @@ pub enum Kind {
 /// One entry's header, with its PAX and GNU records applied.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Path as the archive has it: bytes, not cleaned.
+    /// The raw, unsanitized path.
     pub path: Vec<u8>,
-    /// Target of a link.
+    /// Target of a symlink or hard link.
     pub link: Vec<u8>,
-    /// What it makes.
+    /// The file type.
     pub kind: Kind,
-    /// Permission bits with set-user-id, set-group-id and sticky.
+    /// Permission bits, including setuid, setgid and sticky.
     pub mode: u32,
-    /// Owner.
+    /// Numeric user ID of the owner.
     pub uid: u32,
-    /// Group.
+    /// Numeric group ID.
     pub gid: u32,
-    /// Time of modification.
+    /// Modification time.
     pub modified: FileTime,
-    /// Size of the file that it makes.
+    /// File size in bytes, including the holes of a sparse file.
     pub size: u64,
-    /// Device numbers.
+    /// Major and minor device numbers.
     pub device: (u32, u32),
     /// Extended attributes.
     pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Where the data go in a sparse file, ascending; `None` for an ordinary one.
+    /// Data segments of a sparse file in ascending order; `None` for other files.
     pub sparse: Option<Vec<Segment>>,
 }
 
-/// Reads entries one after the other.
+/// A sequential reader of tar entries.
 #[derive(Debug)]
 pub struct TarReader<R> {
     source: R,
-    /// Unread data of the current entry, and the padding after it.
+    /// Number of unread data bytes in the current entry.
     remaining: u64,
     padding: u64,
     count: u64,
     old_kinds: bool,
     tar_split: Option<Recorder>,
-    /// Whether the skeleton names the file that has the current data.
+    /// Whether the current data is recorded in the tar-split metadata as a file reference.
     is_in_file: bool,
 }
 
 impl<R: BufRead> TarReader<R> {
-    /// Reads a tarball from a stream.
+    /// Creates a reader for an uncompressed tar stream.
     pub fn new(source: R) -> TarReader<R> {
         TarReader {
             source,
@@ -130,12 +131,12 @@ impl<R: BufRead> TarReader<R> {
         }
     }
 
-    /// Records the archive's skeleton on the way.
+    /// Sets the recorder for tar-split metadata.
     pub(crate) fn record(&mut self, tar_split: Option<Recorder>) {
         self.tar_split = tar_split;
     }
 
-    /// The current entry's data become the whole content of this file.
+    /// Records that the current entry's data is extracted to `file`.
     pub(crate) fn goes_to(&mut self, file: &Path) {
         if let Some(tar_split) = self.tar_split.as_mut().filter(|_| self.remaining > 0) {
             tar_split.file(file, self.remaining);
@@ -143,7 +144,12 @@ impl<R: BufRead> TarReader<R> {
         }
     }
 
-    /// The next entry. Unread data of the previous one is skipped. `None` means the end of the archive.
+    /// Returns the next entry, or `None` at the end of the archive. Unread data of the previous entry is
+    /// skipped.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the stream is unreadable or truncated, or a header is malformed or too large.
     pub fn next_entry(&mut self) -> Result<Option<Entry>> {
         let mut side = pax::ExtendedHeader::default();
         loop {
@@ -245,8 +251,12 @@ impl<R: BufRead> TarReader<R> {
         })
     }
 
-    /// The next piece of the current entry's data; empty at its end. Call [`TarReader::consume`] with the
-    /// number of used bytes.
+    /// Returns the next chunk of the current entry's data, which is empty at its end. Call
+    /// [`TarReader::consume`] with the number of bytes used.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the stream is unreadable or ends within the entry.
     pub fn data(&mut self) -> Result<&[u8]> {
         if self.remaining == 0 {
             return Ok(&[]);
@@ -267,7 +277,7 @@ impl<R: BufRead> TarReader<R> {
         self.is_in_file &= self.remaining > 0;
     }
 
-    /// Goes on behind bytes that were read.
+    /// Advances the source by `count` bytes, recording them in the tar-split metadata if necessary.
     fn pass(&mut self, count: usize) {
         if let Some(tar_split) = &mut self.tar_split
             && !self.is_in_file
@@ -278,7 +288,11 @@ impl<R: BufRead> TarReader<R> {
         self.source.consume(count);
     }
 
-    /// Reads the bytes after the archive up to the end of the stream, because they count for the digest.
+    /// Consumes any trailing bytes, which are part of the digest, and returns the source.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the stream cannot be read or the tar-split metadata cannot be written.
     pub fn drain(mut self) -> Result<R> {
         loop {
             let count = self.source.fill_buf().map_err(TarError::Read)?.len();
@@ -291,12 +305,12 @@ impl<R: BufRead> TarReader<R> {
         Ok(self.source)
     }
 
-    /// Whether there were entries that only old or special tars have: volume labels, contiguous files.
+    /// Returns whether the archive contained obsolete entry types (volume labels or contiguous files).
     pub fn has_old_kinds(&self) -> bool {
         self.old_kinds
     }
 
-    /// How many entries were read.
+    /// Returns the number of entries read so far.
     pub fn count(&self) -> u64 {
         self.count
     }
@@ -335,8 +349,7 @@ impl<R: BufRead> TarReader<R> {
         Ok(Some(block))
     }
 
-    /// The next block that is a header. A block of zeros ends the archive, and so does the end of the stream
-    /// between entries.
+    /// Reads the next header block. Returns `None` for a zero block or EOF between entries.
     fn header_block(&mut self) -> Result<Option<[u8; BLOCK_SIZE]>> {
         let Some(block) = self.block()? else { return Ok(None) };
         if block.iter().all(|byte| *byte == 0) {
@@ -364,7 +377,7 @@ impl<R: BufRead> TarReader<R> {
         Ok(record)
     }
 
-    /// The map of an old GNU sparse entry: four segments in the header, then blocks of 21.
+    /// Reads an old GNU sparse map: four segments in the header, then extension blocks of 21.
     fn gnu_sparse(&mut self, header: &Header<'_>) -> Result<(Vec<Segment>, u64)> {
         let real = header.number(483, 12)?;
         let mut map = Vec::new();
@@ -420,7 +433,8 @@ impl Header<'_> {
         u64::try_from(self.signed(at, length)?).map_err(|_| self.wrong(HeaderError::NegativeNumber))
     }
 
-    /// An octal number padded with spaces or NULs, or, with the top bit set, a big-endian two's complement (GNU).
+    /// Parses a numeric field: padded octal, or GNU base-256 (big-endian two's complement) if the top bit is
+    /// set.
     fn signed(&self, at: usize, length: usize) -> Result<i64> {
         let field = &self.block[at..at + length];
         if field[0] & 0x80 != 0 {
@@ -446,7 +460,7 @@ impl Header<'_> {
         Ok(value)
     }
 
-    /// Some old writers summed signed bytes, so either sum is accepted.
+    /// Verifies the header checksum, also accepting the signed sum that some old writers used.
     fn checksum_holds(&self) -> Result<bool> {
         let stored = self.signed(148, 8)?;
         let bytes = || {

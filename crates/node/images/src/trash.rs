@@ -1,7 +1,6 @@
-//! The trash receives folders that nobody needs any more. They are renamed now, and slowly deleted later on a
-//! thread of their own.
+//! Deferred deletion. Discarded directories are renamed immediately and deleted by a low-priority thread.
 //!
-//! If a process dies, the next one deletes what is left in its trash.
+//! Anything left in the trash after a crash is deleted at the next startup.
 
 use parking_lot::Mutex;
 use std::ffi::OsStr;
@@ -15,25 +14,29 @@ use gantry_linux::scheduling::{SchedulerAttributes, set_scheduler};
 
 use crate::content::{ContentError, io_error, random_name};
 
-/// A folder of things to delete, and the thread that does it.
+/// A trash directory and the thread that empties it.
 #[derive(Debug)]
 pub struct Trash {
     dir: PathBuf,
     wake: Mutex<Sender<TrashRequest>>,
 }
 
-/// What the thread is told.
+/// A request to the deletion thread.
 #[derive(Debug)]
 enum TrashRequest {
     Delete(PathBuf),
-    /// Answer when the earlier orders are done.
+    /// Signal once all earlier requests are complete.
     Notify(Sender<()>),
 }
 
 impl Trash {
-    /// Opens the trash in `dir`, and begins to delete its content.
+    /// Opens the trash in `dir` and starts deleting its contents.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be created or listed, or the thread cannot be started.
     pub fn open(dir: PathBuf) -> Result<Trash, ContentError> {
-        fs::create_dir_all(&dir).map_err(io_error("create folder", &dir))?;
+        fs::create_dir_all(&dir).map_err(io_error("create directory", &dir))?;
         let (wake, orders) = channel();
         for entry in fs::read_dir(&dir).map_err(io_error("list", &dir))? {
             let path = entry.map_err(io_error("list", &dir))?.path();
@@ -46,7 +49,11 @@ impl Trash {
         Ok(Trash { dir, wake: Mutex::new(wake) })
     }
 
-    /// Moves a file or folder into the trash, if it exists.
+    /// Moves a file or directory to the trash if it exists.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the rename fails, for example because `path` is on another file system.
     pub fn discard(&self, path: &Path) -> Result<(), ContentError> {
         let target = self.dir.join(random_name());
         match fs::rename(path, &target) {
@@ -57,7 +64,7 @@ impl Trash {
         Ok(())
     }
 
-    /// Waits until all that was discarded so far is deleted.
+    /// Blocks until everything discarded so far has been deleted.
     pub fn await_empty(&self) {
         let (tell, told) = channel();
         self.submit(TrashRequest::Notify(tell));
@@ -66,23 +73,23 @@ impl Trash {
 
     fn submit(&self, order: TrashRequest) {
         let wake = self.wake.lock();
-        // Without the thread, the trash stays for the next start.
+        // If the thread has exited, the trash is emptied at the next startup.
         let _ = wake.send(order);
     }
 }
 
-/// Everybody else comes first. With this nice value the thread still gets a tenth of a busy processor.
+/// Nice value of the deletion thread, which still gets about a tenth of a busy CPU.
 const NICE: i32 = 10;
 
 fn empty(orders: &Receiver<TrashRequest>) {
-    // Without the right to change it, the thread works as before.
+    // Best effort: on failure the thread keeps its normal priority.
     let _ = set_scheduler(SchedulerAttributes { nice: NICE, ..SchedulerAttributes::default() });
     for order in orders {
         match order {
             TrashRequest::Notify(waiting) => drop(waiting.send(())),
             TrashRequest::Delete(path) => {
                 if let Err(error) = delete(&path) {
-                    tracing::warn!(%error, path = %path.display(), "stays in the trash until the next start");
+                    tracing::warn!(%error, path = %path.display(), "failed to delete from the trash; will retry at the next startup");
                 }
             }
         }

@@ -1,8 +1,8 @@
-//! Unpacking makes the file tree that a tarball describes, beneath a root and nowhere else.
+//! Extracts an untrusted tarball, confined to a root directory.
 //!
-//! The kernel resolves parents within the root ([`gantry_linux::root`]). The last component is always created
-//! anew and never followed. So no order of links and files in an archive can write outside. The caller
-//! unpacks into a fresh folder, and renames it at the end.
+//! The kernel resolves parent directories within the root ([`gantry_linux::root`]), and the final component
+//! is always created, never followed. No sequence of links and files can therefore write outside the root.
+//! Callers unpack into a new directory and rename it when done.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsStr;
@@ -22,132 +22,131 @@ use rustix::io::Errno;
 
 use crate::tarball::{Entry, Kind, TarError, TarReader};
 
-/// Prefix of a file that hides the file of that name in the layers below (OCI image specification, layer).
+/// Name prefix of a whiteout, which hides a file in lower layers (OCI image layer specification).
 pub const WHITEOUT: &[u8] = b".wh.";
-/// A file that hides everything that the layers below have in its folder.
+/// Name of the opaque whiteout, which hides all lower-layer content of its directory.
 pub const OPAQUE: &[u8] = b".wh..wh..opq";
 
-/// Bounds on what one archive may make.
+/// Resource limits for extracting one archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The most entries.
+    /// Maximum number of entries.
     pub entries: u64,
-    /// The most bytes of file content.
+    /// Maximum total file content in bytes.
     pub bytes: u64,
-    /// How many times larger than its compressed form an archive may be, once it exceeds
-    /// [`Limits::RATIO_FLOOR`].
+    /// Maximum compression ratio, enforced once the output exceeds [`Limits::RATIO_FLOOR`].
     pub ratio: u64,
 }
 
 impl Limits {
-    /// Below this size, an archive that compresses well does no harm.
+    /// Uncompressed size in bytes up to which any compression ratio is allowed.
     pub const RATIO_FLOOR: u64 = 2 * 1024 * 1024 * 1024;
 
-    /// Whether an honest archive would not have this many bytes in this many compressed ones.
+    /// Returns whether expanding `packed` bytes to `expanded` bytes indicates a decompression bomb.
     pub fn is_bomb(&self, expanded: u64, packed: u64) -> bool {
         expanded > Limits::RATIO_FLOOR && expanded / self.ratio.max(1) > packed
     }
 }
 
 impl Default for Limits {
-    /// Larger than any image known to be in use: 5 million entries, 512 GiB, 250 times the compressed size.
+    /// Returns limits above any known real image: 5 million entries, 512 GiB and a ratio of 250.
     fn default() -> Limits {
         Limits { entries: 5_000_000, bytes: 512 << 30, ratio: 250 }
     }
 }
 
-/// What names with the whiteout prefix mean.
+/// How to treat entries with the whiteout prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whiteouts {
-    /// They hide what is below, in overlayfs's form: character device 0:0, opaque attribute.
+    /// Convert them to or from overlayfs whiteouts (character device 0:0 and the opaque xattr).
     Overlay,
-    /// They are plain files.
+    /// Treat them as ordinary files.
     Literal,
 }
 
-/// What to do with an object that already has the name of an entry.
+/// How to handle an entry whose path already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Replace {
-    /// It is removed, even a whole tree. Only two directories are merged.
+    /// Replace the existing file or tree. Two directories are merged.
     Any,
-    /// It is removed, but a directory never replaces another object, nor the other way round.
+    /// Like `Any`, but fail instead of replacing a directory with a non-directory or vice versa.
     SameKind,
 }
 
-/// How to unpack.
+/// Options for [`unpack_with`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options<'a> {
-    /// Bounds.
+    /// Resource limits for the archive.
     pub limits: Limits,
-    /// What whiteouts mean.
+    /// How to treat whiteout entries.
     pub whiteouts: Whiteouts,
-    /// What happens to what is there.
+    /// How to handle existing paths.
     pub replace: Replace,
-    /// Owner and group of everything, instead of those in the archive.
+    /// UID and GID for all entries; `None` keeps those in the archive.
     pub owner: Option<(u32, u32)>,
-    /// The user namespace whose ids the owners are.
+    /// User namespace mapping that translates the owners to host IDs.
     pub shift: Option<&'a IdMap>,
 }
 
-/// What was unpacked.
+/// Summary of an extracted archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unpacked {
-    /// Entries of the archive.
+    /// Number of entries.
     pub entries: u64,
     /// Bytes of file content.
     pub bytes: u64,
-    /// Folders that hold entries but have none themselves. The layers below determine their attributes.
+    /// Parent directories that have no entry of their own. They inherit their attributes from lower layers.
     pub implied: BTreeSet<PathBuf>,
-    /// Whether other engines refuse such an archive as a layer: it has sparse files, one path twice, a link
-    /// before its target, or entries of an old kind.
+    /// Whether other engines would reject the archive as a layer because of sparse files, duplicate paths, a
+    /// hard link before its target, or obsolete entry types.
     pub peculiar: bool,
 }
 
-/// An archive that can't be unpacked.
+/// An error extracting an archive.
 #[derive(Debug, thiserror::Error)]
 pub enum UnpackError {
     /// The archive can't be read.
     #[error(transparent)]
     Archive(#[from] TarError),
-    /// An entry would be outside.
-    #[error("archive entry {:?} leads out of the root", String::from_utf8_lossy(.0))]
+    /// An entry's path escapes the root.
+    #[error("archive entry {:?} escapes the root directory", String::from_utf8_lossy(.0))]
     Escapes(Vec<u8>),
-    /// A whiteout that does not name anything it could hide.
-    #[error("archive entry {0:?} is a whiteout of no file")]
+    /// A whiteout's target is empty, `.` or `..`.
+    #[error("archive entry {0:?} is an invalid whiteout")]
     Whiteout(PathBuf),
-    /// A directory in the way of something else.
+    /// A non-directory would replace a directory.
     #[error("cannot overwrite directory \"{}\" with non-directory \"{}\"", .0.display(), .0.display())]
     DirectoryInTheWay(PathBuf),
-    /// Something else in the way of a directory.
+    /// A directory would replace a non-directory.
     #[error("cannot overwrite non-directory \"{}\" with directory \"{}\"", .0.display(), .0.display())]
     NoDirectoryInTheWay(PathBuf),
-    /// More entries than allowed.
+    /// The archive exceeds [`Limits::entries`].
     #[error("archive has more than {0} entries")]
     TooManyEntries(u64),
-    /// More bytes than allowed.
+    /// The archive exceeds [`Limits::bytes`].
     #[error("archive expands to more than {0} bytes")]
     TooManyBytes(u64),
-    /// A second name for an object that the archive does not contain. Objects in lower layers do not count,
-    /// because each layer is unpacked by itself.
-    #[error("hard link {} to {}, which this archive does not bring", path.display(), target.display())]
+    /// A hard link's target is not in the archive. Lower layers are not searched, because each layer is
+    /// unpacked separately.
+    #[error("hard link {} points to {}, which is not in this archive", path.display(), target.display())]
     NoLinkTarget {
-        /// The link.
+        /// Path of the hard link.
         path: PathBuf,
-        /// Its target.
+        /// Path of the missing target.
         target: PathBuf,
     },
-    /// The kernel refused.
+    /// A system call failed.
     #[error("{operation} {}", path.display())]
     Refused {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// On which entry.
+        /// Path of the affected entry.
         path: PathBuf,
-        /// The kernel's answer.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// The kernel refused beneath the root.
+    /// A path could not be resolved or accessed within the root.
     #[error(transparent)]
     Root(#[from] RootError),
 }
@@ -158,7 +157,13 @@ fn refused<E: Into<io::Error>>(operation: &'static str, path: &Path) -> impl FnO
     move |source| UnpackError::Refused { operation, path: path.to_path_buf(), source: source.into() }
 }
 
-/// Unpacks a whole archive beneath `root`. Owners, devices, overlay whiteouts and trusted attributes need root.
+/// Extracts an archive into `root`. Setting owners, devices, overlay whiteouts and trusted xattrs requires
+/// root privileges.
+///
+/// # Errors
+///
+/// Fails if the archive is malformed or exceeds `limits`, or an entry escapes the root or cannot be created.
+/// Entries extracted so far are not removed.
 pub fn unpack<R: BufRead>(
     archive: &mut TarReader<R>,
     root: Root,
@@ -172,8 +177,11 @@ pub fn unpack<R: BufRead>(
     )
 }
 
-/// Unpacks a whole archive beneath `root`, with these options. The root may already have content (`docker
-/// cp`).
+/// Extracts an archive into `root`, which may already have content (`docker cp`).
+///
+/// # Errors
+///
+/// Fails like [`unpack`], or if [`Replace::SameKind`] forbids replacing an existing path.
 pub fn unpack_with<R: BufRead>(
     archive: &mut TarReader<R>,
     root: Root,
@@ -196,7 +204,7 @@ pub fn unpack_with<R: BufRead>(
             (entry.uid, entry.gid) = (uid, gid);
         }
         if let Some(shift) = options.shift {
-            // The owner of a file on the client's machine need not exist in the namespace.
+            // The client's UID or GID may be unmapped in the namespace; fall back to root.
             let owner = shift.outside((entry.uid, entry.gid)).or_else(|| shift.outside((0, 0)));
             (entry.uid, entry.gid) = owner.unwrap_or((entry.uid, entry.gid));
         }
@@ -211,9 +219,9 @@ pub fn unpack_with<R: BufRead>(
     Ok(unpacker.done)
 }
 
-/// Folders whose descriptors stay open, because archives list a folder's files one after the other.
+/// Size of the directory file descriptor cache. Archives usually group entries by directory.
 const MAX_OPEN_DIRS: usize = 128;
-/// Links to links that come later. A longer chain of them is a loop.
+/// Maximum length of a chain of deferred hard links; a longer one is treated as a cycle.
 const MAX_LINK_CHAIN: usize = 16;
 
 struct Unpacker<'a> {
@@ -222,14 +230,14 @@ struct Unpacker<'a> {
     whiteouts: Whiteouts,
     replace: Replace,
     dirs: HashMap<PathBuf, Rc<OwnedFd>>,
-    /// Times of folders. They are set at the end, because making files in a folder changes its time.
+    /// Directory timestamps, applied last because creating entries modifies them.
     times: BTreeMap<PathBuf, FileTime>,
-    /// Hard links whose target had not come yet, with the target.
+    /// Deferred hard links, mapped to targets that had not been extracted yet.
     early_links: HashMap<PathBuf, PathBuf>,
     done: Unpacked,
 }
 
-/// What stood in the way of a new entry.
+/// The outcome of clearing an existing path for a new entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ExistingEntry {
     Removed,
@@ -255,7 +263,8 @@ impl Unpacker<'_> {
             Kind::File => self.file(at, entry, archive),
             Kind::HardLink => self.hard_link(at, entry),
             Kind::Symlink => self.symlink(at, entry),
-            // Only root of the host can make them. A container gets its devices from the runtime.
+            // Creating devices requires root in the initial user namespace. The runtime provides a
+            // container's devices.
             Kind::CharDevice | Kind::BlockDevice if !userns::is_initial() => Ok(()),
             Kind::CharDevice => self.node(at, entry, FileType::CharacterDevice),
             Kind::BlockDevice => self.node(at, entry, FileType::BlockDevice),
@@ -263,7 +272,7 @@ impl Unpacker<'_> {
         }
     }
 
-    /// The open folder at `path`. It gets mode 755 if the archive did not mention it.
+    /// Opens the directory at `path`, creating it with mode 755 if necessary.
     fn dir(&mut self, path: &Path) -> Result<Rc<OwnedFd>> {
         if let Some(fd) = self.dirs.get(path) {
             return Ok(Rc::clone(fd));
@@ -296,7 +305,7 @@ impl Unpacker<'_> {
                 at.mkdir().map_err(refused("create directory", at.path))?;
                 true
             }
-            // A link that leads nowhere, or a file: the caller's open reports it.
+            // A dangling symlink or a file; the caller's open reports the error.
             Err(Errno::EXIST) => return Ok(()),
             other => {
                 other.map_err(refused("create directory", at.path))?;
@@ -304,7 +313,7 @@ impl Unpacker<'_> {
             }
         };
         let fd = at.open(OFlags::RDONLY | OFlags::DIRECTORY).map_err(refused("open directory", at.path))?;
-        // The umask may have taken bits away.
+        // Undo the effect of the umask.
         rustix::fs::fchmod(&fd, Mode::from_raw_mode(0o755)).map_err(refused("change mode of", at.path))?;
         if hidden {
             return set_opaque(fd.as_fd(), at.path);
@@ -317,8 +326,7 @@ impl Unpacker<'_> {
         self.whiteouts == Whiteouts::Overlay && at.stat().is_ok_and(|stat| is_overlay_whiteout(&stat))
     }
 
-    /// Removes the present owner of the name, because the later entry wins. A directory stays if the new
-    /// entry is one too.
+    /// Removes the existing object so that the later entry wins, unless both are directories.
     fn make_way(&mut self, at: Destination<'_>, new: Kind) -> Result<ExistingEntry> {
         let stat = at.stat().map_err(refused("stat", at.path))?;
         let directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
@@ -337,12 +345,12 @@ impl Unpacker<'_> {
             _ => {}
         }
         root::remove_tree_at(at.parent, at.name).map_err(refused("replace", at.path))?;
-        // A cached folder may have been reached through an object that is gone now.
+        // Cached directories may have been resolved through the removed object.
         self.dirs.clear();
         Ok(if whiteout { ExistingEntry::Whiteout } else { ExistingEntry::Removed })
     }
 
-    /// Runs `create`. If the name is taken, removes its owner and runs it again.
+    /// Runs `create`, removing the existing object and retrying if the name is taken.
     fn create<T>(
         &mut self,
         at: Destination<'_>,
@@ -383,8 +391,8 @@ impl Unpacker<'_> {
         Ok(())
     }
 
-    /// An image's `/` belongs to root and is open to everybody, whatever folder its author packed: `mktemp
-    /// -d` makes private ones.
+    /// Applies a `./` entry. Layers ignore its owner and mode, because the author may have packed a private
+    /// directory such as one from `mktemp -d`.
     fn describe_root(&mut self, entry: &Entry) -> Result<()> {
         if self.whiteouts == Whiteouts::Literal {
             let fd = self.root.open_dir("")?;
@@ -436,21 +444,21 @@ impl Unpacker<'_> {
             return Err(UnpackError::Escapes(entry.link.clone()));
         }
         if !self.link(at, &target)? {
-            // Some tools sort their entries by name.
+            // Defer the link: tools that sort by name may write it before its target.
             self.done.peculiar = true;
             self.early_links.insert(at.path.to_path_buf(), target);
         }
         Ok(())
     }
 
-    /// Makes a second name for `target`; `false` if that does not exist.
+    /// Creates a hard link to `target`. Returns `false` if the target does not exist.
     fn link(&mut self, at: Destination<'_>, target: &Path) -> Result<bool> {
         let from = match self.dir_of_link(target) {
             Err(UnpackError::Root(error)) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             other => other?,
         };
         let name = target.file_name().unwrap_or_default();
-        // Before what has the new name makes way.
+        // Check the target before removing anything at the link's path.
         if rustix::fs::statat(&*from, name, AtFlags::SYMLINK_NOFOLLOW)
             .is_err_and(|error| error == Errno::NOENT)
         {
@@ -462,7 +470,7 @@ impl Unpacker<'_> {
         Ok(true)
     }
 
-    /// Makes the links whose targets came later in the archive.
+    /// Creates the deferred hard links.
     fn make_early_links(&mut self) -> Result<()> {
         let links = std::mem::take(&mut self.early_links);
         for (path, first) in &links {
@@ -477,7 +485,7 @@ impl Unpacker<'_> {
         Ok(())
     }
 
-    /// The folder of a link's target. It must exist, because a link makes no folders.
+    /// Opens the parent directory of a link target without creating it.
     fn dir_of_link(&mut self, target: &Path) -> Result<Rc<OwnedFd>> {
         let parent = target.parent().unwrap_or(Path::new(""));
         match self.dirs.get(parent) {
@@ -503,8 +511,8 @@ impl Unpacker<'_> {
         self.describe_by_name(at, entry)
     }
 
-    /// Attributes of an object that must not be opened. We have just made the name, in a tree that nobody
-    /// else writes to.
+    /// Sets the attributes of a symlink or special file, which must not be opened for I/O. Access by name is
+    /// safe because no other process writes to the tree.
     fn describe_by_name(&self, at: Destination<'_>, entry: &Entry) -> Result<()> {
         let fd = at.open(OFlags::PATH).map_err(refused("open", at.path))?;
         let owner = Owner { uid: Some(entry.uid), gid: Some(entry.gid) };
@@ -526,7 +534,7 @@ impl Unpacker<'_> {
             return set_opaque(parent, path);
         }
         let hidden = OsStr::from_bytes(&name.as_bytes()[WHITEOUT.len()..]);
-        // Other names of this form are AUFS's own records.
+        // Other `.wh..wh.` names are AUFS metadata.
         if hidden.as_bytes().starts_with(WHITEOUT) {
             return Ok(());
         }
@@ -535,8 +543,8 @@ impl Unpacker<'_> {
         }
         let at = Destination { parent, name: hidden, path };
         match rustix::fs::mknodat(parent, hidden, FileType::CharacterDevice, Mode::empty(), 0) {
-            // A whiteout hides what is *below*. The layer's own objects stay, and a folder loses only its
-            // lower content.
+            // A whiteout affects only lower layers: keep this layer's entry, and make it opaque if it is a
+            // directory.
             Err(Errno::EXIST) => match at.open(OFlags::RDONLY | OFlags::DIRECTORY) {
                 Ok(fd) => set_opaque(fd.as_fd(), path),
                 Err(_) => Ok(()),
@@ -548,7 +556,7 @@ impl Unpacker<'_> {
     fn set_dir_times(&self) -> Result<()> {
         for (path, time) in &self.times {
             let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::DIRECTORY;
-            // A later entry may have replaced the folder.
+            // A later entry may have replaced the directory.
             let Ok(fd) = self.root.open_with(path, flags, 0) else { continue };
             root::set_times(fd.as_fd(), *time, *time).map_err(refused("set times of", path))?;
         }
@@ -556,7 +564,7 @@ impl Unpacker<'_> {
     }
 }
 
-/// Where an entry goes: a plain name in an open folder.
+/// An entry's destination: a file name in an open directory.
 #[derive(Clone, Copy)]
 struct Destination<'a> {
     parent: BorrowedFd<'a>,
@@ -579,7 +587,7 @@ impl Destination<'_> {
     }
 }
 
-/// The path as plain components. `..` stops at the root, as in Docker. Names can't contain NULs.
+/// Normalizes an entry path, rejecting NUL bytes and `..` components that escape the root.
 fn clean(path: &[u8]) -> Result<PathBuf> {
     let escapes = || UnpackError::Escapes(path.to_vec());
     if path.contains(&0) {
@@ -596,7 +604,7 @@ fn clean(path: &[u8]) -> Result<PathBuf> {
     Ok(clean)
 }
 
-/// Whether overlayfs treats this as a whiteout.
+/// Returns whether `stat` describes an overlayfs whiteout (character device 0:0).
 pub fn is_overlay_whiteout(stat: &Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice && stat.st_rdev == 0
 }
@@ -621,11 +629,11 @@ fn copy<R: BufRead>(
     Ok(())
 }
 
-/// Owner, then attributes (chown clears security.capability), then the mode (chown clears set-user-id).
+/// Sets the owner, then xattrs and mode, because chown clears `security.capability` and the setuid bit.
 fn describe(fd: BorrowedFd<'_>, entry: &Entry, path: &Path) -> Result<()> {
     let (uid, gid) = (rustix::fs::Uid::from_raw(entry.uid), rustix::fs::Gid::from_raw(entry.gid));
     rustix::fs::fchown(fd, Some(uid), Some(gid)).map_err(|error| match error {
-        Errno::INVAL => refused("find ids in /etc/subuid and /etc/subgid for the owner of", path)(error),
+        Errno::INVAL => refused("find IDs in /etc/subuid and /etc/subgid for the owner of", path)(error),
         _ => refused("change owner of", path)(error),
     })?;
     for (name, value) in entry.xattrs.iter().filter(|(name, _)| wanted(name)) {
@@ -636,19 +644,20 @@ fn describe(fd: BorrowedFd<'_>, entry: &Entry, path: &Path) -> Result<()> {
     rustix::fs::fchmod(fd, Mode::from_raw_mode(entry.mode)).map_err(refused("change mode of", path))
 }
 
-/// overlayfs's own attributes would let an archive redirect or hide content of other layers.
+/// Returns whether an xattr may be extracted. overlayfs xattrs could redirect or hide the content of other
+/// layers.
 pub(crate) fn wanted(name: &[u8]) -> bool {
     !name.starts_with(b"trusted.overlay.") && !name.starts_with(b"user.overlay.")
 }
 
-/// Attributes that this file system or kind of file does not support are left out, as every other tool does.
+/// Ignores errors for xattrs that the file system or file type does not support, as other tools do.
 fn tolerate(result: io::Result<()>, name: &[u8], path: &Path) -> Result<()> {
     match result.map_err(|error| (error.raw_os_error(), error)) {
         Err((Some(code), _))
             if code == Errno::OPNOTSUPP.raw_os_error() || code == Errno::PERM.raw_os_error() =>
         {
             let name = String::from_utf8_lossy(name);
-            tracing::warn!(%name, path = %path.display(), "extended attribute left out: not supported here");
+            tracing::warn!(%name, path = %path.display(), "skipping an unsupported extended attribute");
             Ok(())
         }
         Err((_, error)) => Err(refused("set extended attribute of", path)(error)),
@@ -658,7 +667,7 @@ fn tolerate(result: io::Result<()>, name: &[u8], path: &Path) -> Result<()> {
 
 fn set_opaque(fd: BorrowedFd<'_>, path: &Path) -> Result<()> {
     rustix::fs::fsetxattr(fd, opaque_mark(), b"y", rustix::fs::XattrFlags::empty())
-        .map_err(refused("make opaque", path))
+        .map_err(refused("set the opaque attribute of", path))
 }
 
 fn timestamps(time: FileTime) -> Timestamps {

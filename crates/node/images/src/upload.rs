@@ -7,16 +7,16 @@ use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::oci::Descriptor;
 
-/// The configuration of an artifact that has none.
+/// Media type of the placeholder config for artifacts that have none.
 pub(crate) const EMPTY_TYPE: &str = "application/vnd.oci.empty.v1+json";
 pub(crate) const EMPTY: &[u8] = b"{}";
 
-/// Stores the empty configuration.
+/// Uploads the empty config.
 pub(crate) async fn put_empty(client: &Client) -> Result<Descriptor> {
     put_blob(client, EMPTY_TYPE, EMPTY).await
 }
 
-/// Stores a blob, unless the repository has it.
+/// Uploads a blob unless the repository already has it.
 pub(crate) async fn put_blob(client: &Client, media_type: &str, content: &[u8]) -> Result<Descriptor> {
     let digest = Digest::from_content(content);
     if !client.has_blob(&digest).await?
@@ -27,8 +27,8 @@ pub(crate) async fn put_blob(client: &Client, media_type: &str, content: &[u8]) 
     Ok(Descriptor::new(media_type, digest, content.len() as u64))
 }
 
-/// A document as it goes to a registry.
+/// Serializes a document as JSON.
 pub(crate) fn written<T: serde::Serialize>(document: &T) -> Result<Vec<u8>> {
     serde_json::to_vec(document)
-        .map_err(|error| Error::archive_because("write a document", "it is no JSON", error))
+        .map_err(|error| Error::archive_because("write a document", "JSON serialization failed", error))
 }

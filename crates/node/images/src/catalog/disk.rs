@@ -1,4 +1,4 @@
-//! The disk's side of the catalog: the database, and the loose records that it does not have yet.
+//! Catalog persistence: the database and the journal of unsynced records.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::path::{Path, PathBuf};
@@ -9,22 +9,22 @@ use super::unsynced::{Document, UnsyncedRecords};
 use super::{CatalogError, RECORDS, Result, database, prepare};
 use crate::layer::sync_tree;
 
-/// See the module's text.
+/// The catalog's database and journal.
 #[derive(Debug)]
 pub(super) struct Disk {
     pub database: Database,
     pub unsynced: UnsyncedRecords,
-    /// Where the files are.
+    /// The store directory, which is synced before records are committed.
     dir: PathBuf,
-    /// Held while loose records become durable, so that nobody relies on them before they are.
+    /// Serializes flushes, so that no caller returns before the records are durable.
     flushing: Mutex<()>,
     writer: Mutex<()>,
 }
 
 impl Disk {
-    /// Opens or creates the database in this file, and the journal beside it. What a process left that died becomes durable.
+    /// Opens or creates the database and its journal, committing any records left by a crashed process.
     pub fn open(path: &Path) -> Result<Disk> {
-        // The state is in memory, so the database's own cache would hold it twice.
+        // Keep redb's cache small, because the whole state is already in memory.
         let db = Database::open(path, 1024 * 1024).map_err(database("open"))?;
         prepare(&db)?;
         let dir = path.parent().unwrap_or(Path::new(".")).to_owned();
@@ -40,7 +40,7 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Whoever changes records holds this from the decision until its result is visible.
+    /// Acquires the writer lock, which must be held from computing a change until it is visible.
     pub fn lock(&self) -> MutexGuard<'_, ()> {
         self.writer.lock()
     }
@@ -61,15 +61,15 @@ impl Disk {
         })
     }
 
-    /// Adds loose records. If the journal can't take them, everything becomes durable now: the database has room on a full
-    /// disk. The caller holds the lock.
+    /// Journals unsynced records. If that fails, commits everything to the database, which has space reserved
+    /// for a full disk. The caller must hold the writer lock.
     pub fn add_unsynced(&self, documents: &[Document]) -> Result<()> {
         let Err(error) = self.unsynced.add(documents) else { return Ok(()) };
-        tracing::debug!(%error, "write the image catalog's journal");
+        tracing::debug!(%error, "failed to write the image catalog's journal");
         self.write_all(documents)
     }
 
-    /// Makes all loose records durable, and these. The caller holds the lock.
+    /// Durably commits all unsynced records and `documents`. The caller must hold the writer lock.
     fn write_all(&self, documents: &[Document]) -> Result<()> {
         let newest = self.unsynced.newest();
         sync_tree(&self.dir)?;
@@ -84,13 +84,13 @@ impl Disk {
             return Ok(());
         }
         let newest = self.unsynced.newest();
-        // Meanwhile others may change records, and add what is loose.
+        // Sync without the writer lock so that other changes can proceed.
         if self.unsynced.has_layers() {
             sync_tree(&self.dir)?;
         }
         let _writer = self.lock();
         self.write(&self.unsynced.until(newest))?;
-        // On a full disk the journal can't be made shorter, only empty.
+        // On a full disk the journal cannot be rewritten, only emptied.
         self.unsynced.mark_synced(newest).or_else(|_| self.write_all(&[]))
     }
 }

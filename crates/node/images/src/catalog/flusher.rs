@@ -1,4 +1,4 @@
-//! The settler is the thread that makes loose records durable.
+//! The background thread that makes unsynced records durable.
 
 use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use super::Result;
 
-/// How long it waits after a failure, for example on a disk that is broken.
+/// Delay before retrying a failed flush.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Dropping it makes everything durable that was ordered.
+/// A handle to the flusher thread. Dropping it completes any scheduled flush.
 #[derive(Debug)]
 pub(super) struct Flusher {
     requests: Option<Sender<Duration>>,
@@ -18,7 +18,7 @@ pub(super) struct Flusher {
 }
 
 impl Flusher {
-    /// Starts the thread. `settle` makes all that is loose durable.
+    /// Starts the thread, which calls `settle` for each flush.
     pub fn start(settle: impl Fn() -> Result<()> + Send + 'static) -> io::Result<Flusher> {
         let (orders, incoming) = channel();
         let thread = std::thread::Builder::new().name("image-settler".to_owned());
@@ -26,9 +26,9 @@ impl Flusher {
         Ok(Flusher { requests: Some(orders), thread: Some(thread) })
     }
 
-    /// Everything that is loose now becomes durable within this time, and the time that the disk needs.
+    /// Schedules a flush to start after at most `within`.
     pub fn schedule(&self, within: Duration) {
-        // The thread ends only with this object.
+        // The thread runs until this handle is dropped, so sending cannot fail.
         let _ = self.requests.as_ref().map(|orders| orders.send(within));
     }
 }
@@ -49,7 +49,7 @@ fn work(orders: &Receiver<Duration>, settle: impl Fn() -> Result<()>) {
             Err(error) => {
                 tracing::warn!(
                     error = gantry_model::error::chain(&error),
-                    "new images are not on the disk yet"
+                    "failed to flush new images to disk"
                 );
                 goes_on.then_some(RETRY_DELAY)
             }
@@ -57,7 +57,7 @@ fn work(orders: &Receiver<Duration>, settle: impl Fn() -> Result<()>) {
     }
 }
 
-/// Waits until an order is due. `false`: there will be no more orders, and nobody waits any longer.
+/// Waits until the earliest scheduled flush is due. Returns `false` immediately on shutdown.
 fn wait(orders: &Receiver<Duration>, mut due: Instant) -> bool {
     loop {
         match orders.recv_timeout(due.saturating_duration_since(Instant::now())) {

@@ -8,7 +8,7 @@ use gantry_model::reference::Reference;
 use super::{Change, PinRecord, State};
 
 impl State {
-    /// The name that a text is, as the catalog has it; none if it is an id, or no name of an image.
+    /// Normalizes `text` to a reference in the catalog. Returns `None` for an ID or an unknown name.
     pub(crate) fn name(&self, text: &str) -> Option<Reference> {
         let reference = Reference::parse(text).ok()?;
         let name = match reference.digest() {
@@ -18,7 +18,7 @@ impl State {
         self.main(&name).map(|_| name)
     }
 
-    /// The image that a name leads to.
+    /// Returns the default image of `name`.
     pub(crate) fn main(&self, name: &Reference) -> Option<ImageId> {
         match name.digest() {
             Some(_) => self.pins.get(name).map(|pin| pin.image),
@@ -26,26 +26,26 @@ impl State {
         }
     }
 
-    /// All images of a name, that which it leads to first.
+    /// Returns all platform variants of `name`, default image first.
     pub(crate) fn images_of(&self, name: &Reference) -> Vec<ImageId> {
         let others = self.others.get(name).into_iter().flatten().copied();
         let all = self.main(name).into_iter().chain(others);
         all.filter(|image| self.images.contains_key(&image.digest())).collect()
     }
 
-    /// The names of which an image is one of the others.
+    /// Iterates over the names that have `image` as a non-default platform variant.
     pub(crate) fn names_beside<'a>(&'a self, image: &'a ImageId) -> impl Iterator<Item = &'a Reference> {
         self.others.iter().filter(|(_, others)| others.contains(image)).map(|(name, _)| name)
     }
 
-    /// The images that share a name with this one, and itself.
+    /// Returns `image` and all images that share a name with it.
     pub(crate) fn family(&self, image: &ImageId) -> BTreeSet<ImageId> {
         let named = self.others.keys().filter(|name| self.images_of(name).contains(image));
         named.flat_map(|name| self.images_of(name)).chain([*image]).collect()
     }
 }
 
-/// The changes that make a name lead to these images, to the first one if no platform is given.
+/// Returns the changes that point `name` at `images`. The first image becomes the default.
 pub(crate) fn lead(state: &State, name: &Reference, images: &[ImageId]) -> Vec<Change> {
     let Some((main, others)) = images.split_first() else { return Vec::new() };
     let mut changes = vec![match name.digest() {

@@ -1,4 +1,4 @@
-//! The records of the catalog, as they are written into it.
+//! The catalog's on-disk record types.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,57 +8,57 @@ use serde::{Deserialize, Serialize};
 
 use crate::oci::{Descriptor, chain_ids};
 
-/// One layer of an image: the packed blob, and the digest of the plain tar.
+/// A reference to one image layer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LayerRef {
-    /// The packed blob.
+    /// Descriptor of the layer blob, which is usually compressed.
     pub blob: Descriptor,
-    /// Digest of the plain tar.
+    /// Digest of the uncompressed tar.
     pub diff_id: Digest,
 }
 
-/// An image.
+/// The catalog record of an image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageRecord {
-    /// The manifest: media type, digest, size.
+    /// Descriptor of the image manifest.
     pub manifest: Descriptor,
-    /// The configuration's size.
+    /// Size of the config blob in bytes.
     pub config_size: u64,
-    /// The layers, lowest first.
+    /// The layers, base layer first.
     pub layers: Vec<LayerRef>,
-    /// When it came here.
+    /// When the image was added to this store.
     pub stored: Timestamp,
-    /// When a name was last put on it.
+    /// When the image was last tagged.
     #[serde(default)]
     pub tagged: Option<Timestamp>,
-    /// The image that it was committed from.
+    /// The parent of a committed image.
     #[serde(default)]
     pub parent: Option<ImageId>,
-    /// What is stated about it: blobs, by their kind. `None` in a new record leaves what is known.
+    /// Attestation blobs by predicate type. In a new record, `None` keeps the existing attestations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub statements: Option<BTreeMap<String, Digest>>,
-    /// The familiar names by which it was pulled or pushed.
+    /// The familiar names under which the image was pulled or pushed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub remote: BTreeSet<String>,
 }
 
 impl ImageRecord {
-    /// The chain ids of its layers, lowest first.
+    /// Returns the chain IDs of the layers, base layer first.
     pub fn chain(&self) -> Vec<Digest> {
         chain_of(&self.layers)
     }
 }
 
-/// The chain ids of layers that lie on each other, lowest first.
+/// Computes the chain IDs of a layer stack, base layer first.
 pub(crate) fn chain_of(layers: &[LayerRef]) -> Vec<Digest> {
     let diff_ids: Vec<Digest> = layers.iter().map(|layer| layer.diff_id).collect();
     chain_ids(&diff_ids)
 }
 
-/// An unpacked layer at its place in a chain.
+/// The catalog record of an unpacked layer, keyed by chain ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LayerRecord {
-    /// Digest of the plain tar.
+    /// Digest of the uncompressed tar.
     pub diff_id: Digest,
     /// Bytes of file content.
     pub size: u64,
@@ -67,64 +67,64 @@ pub struct LayerRecord {
 /// A container's root file system.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerRecord {
-    /// The image.
+    /// The image that the container was created from.
     pub image: ImageId,
-    /// Chain ids of the layers, lowest first.
+    /// Chain IDs of the layers, base layer first.
     pub chain: Vec<Digest>,
-    /// Other images that it mounts.
+    /// Other images that the container mounts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mounted: Vec<MountedImage>,
 }
 
 impl ContainerRecord {
-    /// Whether it is based on this image or mounts it.
+    /// Returns whether the container is based on `image` or mounts it.
     pub fn uses(&self, image: &ImageId) -> bool {
         self.image == *image || self.mounted.iter().any(|mounted| mounted.image == *image)
     }
 }
 
-/// An image that a container shows in one of its folders.
+/// An image mounted into a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MountedImage {
-    /// The image.
+    /// ID of the mounted image.
     pub image: ImageId,
-    /// Chain ids of its layers, lowest first.
+    /// Chain IDs of the layers, base layer first.
     pub chain: Vec<Digest>,
 }
 
-/// The result of a build's step.
+/// The cached result of a build step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepRecord {
-    /// All layers of the result, lowest first.
+    /// All layers of the result, base layer first.
     pub layers: Vec<LayerRef>,
-    /// The step, as the build's history names it.
+    /// The step's description in the build history.
     pub description: String,
     /// Bytes of file content in the step's own layer.
     pub size: u64,
-    /// When it ran.
+    /// When the step ran.
     pub created: Timestamp,
     /// When a build last used the result.
     pub used: Timestamp,
-    /// How many builds did.
+    /// Number of builds that used the result.
     pub uses: u64,
 }
 
 impl StepRecord {
-    /// A step that has just run.
+    /// Creates the record for a step that just ran.
     pub fn new(layers: Vec<LayerRef>, description: String, size: u64) -> Self {
         let now = Timestamp::now();
         Self { layers, description, size, created: now, used: now, uses: 1 }
     }
 
-    /// The chain ids of its layers, lowest first.
+    /// Returns the chain IDs of the layers, base layer first.
     pub fn chain(&self) -> Vec<Digest> {
         chain_of(&self.layers)
     }
 }
 
-/// A name that leads to an image through the digest of a manifest or index.
+/// The target of a `name@digest` reference, where the digest identifies a manifest or index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PinRecord {
-    /// The image.
+    /// The image that the reference resolves to.
     pub image: ImageId,
 }

@@ -1,8 +1,8 @@
-//! Loose records: everybody sees them, and they survive the death of this process. But until they are settled, a crash of
-//! the machine loses them, because their files may not be on the disk.
+//! Unsynced records: visible to readers and safe against a process crash, but lost in a host crash because
+//! their files may not be on disk yet.
 //!
-//! They stay in the order in which they came, and in the groups that belong together. So the disk always has a state that
-//! everybody has seen.
+//! Records are flushed in order and in atomic groups, so the durable state is always one that readers have
+//! observed.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{HashMap, VecDeque};
@@ -12,18 +12,17 @@ use std::path::Path;
 use gantry_database::Journal;
 use serde_json::value::RawValue;
 
-/// A record's key and its text. Without a text the record is removed.
+/// A record's key and serialized value. `None` removes the record.
 pub(super) type Document = (String, Option<Vec<u8>>);
 
-/// Records of containers depend on nothing that is loose.
+/// Key prefix of container records, which do not depend on other unsynced records.
 const CONTAINER_PREFIX: &str = "container/";
 
-/// Whether the record is one of a container.
 pub(super) fn is_container(document: &Document) -> bool {
     document.0.starts_with(CONTAINER_PREFIX)
 }
 
-/// The loose records of one catalog.
+/// A catalog's unsynced records and their journal.
 #[derive(Debug)]
 pub(super) struct UnsyncedRecords {
     journal: Journal,
@@ -32,22 +31,22 @@ pub(super) struct UnsyncedRecords {
 
 #[derive(Debug, Default)]
 struct Records {
-    /// Of the newest group.
+    /// Sequence number of the newest group.
     number: u64,
     groups: VecDeque<(u64, Vec<Document>)>,
-    /// The newest group with each key.
+    /// Sequence number of the newest group that contains each key.
     keys: HashMap<String, u64>,
 }
 
 impl UnsyncedRecords {
-    /// Opens the journal. Also gives the records that a process left which died.
+    /// Opens the journal and returns any records left by a crashed process.
     pub fn open(path: &Path) -> io::Result<(UnsyncedRecords, Vec<Document>)> {
         let (journal, lines) = Journal::open(path)?;
         // One damaged line must not make the other images unusable.
         let readable = |line: &String| {
             read(line)
                 .inspect_err(
-                    |error| tracing::error!(%error, "a line of the image catalog's journal is left out"),
+                    |error| tracing::error!(%error, "skipping a corrupt line in the image catalog's journal"),
                 )
                 .ok()
         };
@@ -59,27 +58,27 @@ impl UnsyncedRecords {
         self.records.lock()
     }
 
-    /// Whether the newest record with this key is loose.
+    /// Returns whether the latest record for `key` is unsynced.
     pub fn has(&self, key: &str) -> bool {
         self.lock().keys.contains_key(key)
     }
 
-    /// Whether there are files that may not be on the disk.
+    /// Returns whether any layer's files may not be on disk yet.
     pub fn has_layers(&self) -> bool {
         self.lock().keys.keys().any(|key| key.starts_with("layer/"))
     }
 
-    /// Whether there are loose records besides those of containers.
+    /// Returns whether any non-container record is unsynced.
     pub fn has_images(&self) -> bool {
         self.lock().keys.keys().any(|key| !key.starts_with(CONTAINER_PREFIX))
     }
 
-    /// Whether everything is settled.
+    /// Returns whether all records have been flushed.
     pub fn is_empty(&self) -> bool {
         self.lock().groups.is_empty()
     }
 
-    /// Adds records that belong together.
+    /// Appends an atomic group of records.
     pub fn add(&self, documents: &[Document]) -> io::Result<()> {
         self.journal.append(&written(documents)?)?;
         let mut records = self.lock();
@@ -90,20 +89,20 @@ impl UnsyncedRecords {
         Ok(())
     }
 
-    /// The number of the newest group. The files of all up to this one exist now.
+    /// Returns the newest group's sequence number. The files of all groups up to it have been written.
     pub fn newest(&self) -> u64 {
         self.lock().number
     }
 
-    /// The records up to this group, in their order.
+    /// Returns the records of all groups up to and including `number`, in order.
     pub fn until(&self, number: u64) -> Vec<Document> {
         let records = self.lock();
         let old = records.groups.iter().take_while(|(found, _)| *found <= number);
         old.flat_map(|(_, documents)| documents).cloned().collect()
     }
 
-    /// Forgets the records up to this group, because the database has them. After an error nothing is forgotten. There is none if
-    /// nothing else is loose.
+    /// Drops the groups up to `number` once they are in the database. Keeps them on error, which can occur
+    /// only if later groups remain.
     pub fn mark_synced(&self, number: u64) -> io::Result<()> {
         let mut records = self.lock();
         let rest = records.groups.iter().filter(|(found, _)| *found > number);

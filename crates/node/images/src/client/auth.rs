@@ -1,28 +1,28 @@
-//! Credentials for a registry, as Docker's clients send and keep them.
+//! Registry credentials in Docker's format.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::HeaderValue;
 use serde::{Deserialize, Serialize};
 
-/// Credentials as Docker's clients send them (`X-Registry-Auth`), and as docker's config.json holds them.
+/// Credentials as sent in `X-Registry-Auth` and stored in Docker's `config.json`.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RegistryAuth {
-    /// User name.
+    /// Username. If empty, `auth` is used instead.
     pub username: String,
-    /// Password.
+    /// Password for `username`.
     pub password: String,
-    /// User name and password, `user:password` in base64.
+    /// Base64-encoded `username:password`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub auth: String,
-    /// The registry that they are for.
+    /// The registry that the credentials apply to.
     #[serde(rename = "serveraddress", skip_serializing_if = "String::is_empty")]
     pub server_address: String,
     /// A refresh token in place of a password.
     #[serde(rename = "identitytoken", skip_serializing_if = "String::is_empty")]
     pub identity_token: String,
-    /// A bearer token that is sent as it is.
+    /// A bearer token that is sent directly to the registry.
     #[serde(rename = "registrytoken", skip_serializing_if = "String::is_empty")]
     pub registry_token: String,
 }
@@ -34,7 +34,7 @@ impl std::fmt::Debug for RegistryAuth {
 }
 
 impl RegistryAuth {
-    /// User name and password.
+    /// Creates credentials from a username and password.
     pub fn basic(username: impl Into<String>, password: impl Into<String>) -> RegistryAuth {
         RegistryAuth { username: username.into(), password: password.into(), ..RegistryAuth::default() }
     }
@@ -50,7 +50,7 @@ impl RegistryAuth {
         serde_json::from_slice(&bytes).ok()
     }
 
-    /// Whether there are no credentials in it.
+    /// Returns whether neither a user nor a token is set.
     pub fn is_empty(&self) -> bool {
         self.user().is_none() && self.identity_token.is_empty() && self.registry_token.is_empty()
     }
@@ -70,7 +70,7 @@ impl RegistryAuth {
     }
 }
 
-/// A header that is not printed.
+/// Creates a header value marked as sensitive, which hides it from debug output.
 pub(super) fn secret(text: &str) -> Option<HeaderValue> {
     let mut value = HeaderValue::from_str(text).ok()?;
     value.set_sensitive(true);

@@ -1,19 +1,19 @@
-//! Challenges: which credentials a registry asks for, in `WWW-Authenticate` (RFC 9110, 11.6.1).
+//! Parses `WWW-Authenticate` challenges (RFC 9110, section 11.6.1).
 
 use http::header::{HeaderMap, WWW_AUTHENTICATE};
 
-/// One way to be let in.
+/// An authentication scheme offered by a registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Challenge {
-    /// User name and password with each request.
+    /// Send the username and password with each request.
     Basic,
-    /// A token from this server.
+    /// Obtain a token from `realm`.
     Bearer { realm: String, service: Option<String>, scope: Option<String> },
 }
 
 impl Challenge {
-    /// All challenges of an answer that this client knows. Tokens come first, because they show the password
-    /// only to the token server.
+    /// Returns a response's supported challenges. Bearer comes first because it reveals the password only to
+    /// the token server.
     pub fn all(headers: &HeaderMap) -> Vec<Challenge> {
         let values = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
         let mut found: Vec<Challenge> = values.flat_map(parse).collect();
@@ -22,7 +22,7 @@ impl Challenge {
     }
 }
 
-/// One header may have several challenges: `Bearer realm="x",service="y", Basic realm="z"`.
+/// Parses a header that may contain several challenges: `Bearer realm="x",service="y", Basic realm="z"`.
 fn parse(header: &str) -> Vec<Challenge> {
     let mut found: Vec<(String, Vec<(String, String)>)> = Vec::new();
     let mut rest = header.trim_start_matches(SEPARATORS);
@@ -36,7 +36,7 @@ fn parse(header: &str) -> Vec<Challenge> {
                 parameters.push((word.to_ascii_lowercase(), value));
                 rest = after;
             }
-            // A parameter of nothing.
+            // A parameter before any scheme is malformed.
             (Some(_), None) => return Vec::new(),
             (None, _) => {
                 found.push((word.to_ascii_lowercase(), Vec::new()));
@@ -50,7 +50,7 @@ fn parse(header: &str) -> Vec<Challenge> {
 
 const SEPARATORS: [char; 3] = [' ', '\t', ','];
 
-/// A quoted value, which may contain commas and escapes, or a bare one; and the text after it.
+/// Parses a bare or quoted value and returns it with the remaining input.
 fn take_value(text: &str) -> (String, &str) {
     let Some(quoted) = text.strip_prefix('"') else {
         let end = text.find(|c: char| c == ',' || c.is_whitespace()).unwrap_or(text.len());

@@ -1,4 +1,4 @@
-//! Errors between this node and a registry.
+//! Registry client errors.
 
 use std::time::Duration;
 
@@ -8,68 +8,69 @@ use http::StatusCode;
 
 use super::MAX_RETRIES;
 
-/// The longest pause that a registry may ask for.
+/// The longest `Retry-After` delay that the client honors.
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
-/// A registry that refused, failed or could not be reached.
+/// An error communicating with a registry.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The request failed, or got an unexpected status.
     #[error(transparent)]
     Http(#[from] HttpError),
-    /// The registry wants (other) credentials.
+    /// The credentials are missing or were rejected.
     #[error(
-        "{access} access denied for {repository}, repository does not exist or may require 'docker login': {message}"
+        "{access} access denied for {repository}, repository does not exist or may require 'docker login': \
+         {message}"
     )]
     Denied {
-        /// What was wanted: `pull` or `push`.
+        /// The requested action: `pull` or `push`.
         access: &'static str,
-        /// The repository as the user writes it.
+        /// The familiar repository name.
         repository: String,
-        /// What the registry said.
+        /// The registry's error message.
         message: String,
     },
-    /// A login that was not accepted.
+    /// The registry rejected a login.
     #[error("login attempt to {url} failed with status: {status}: {message}")]
     Login {
-        /// The address that was asked.
+        /// The request URL.
         url: String,
-        /// The answer.
+        /// The response status.
         status: StatusCode,
-        /// What the registry said.
+        /// The registry's error message.
         message: String,
     },
-    /// A login at what can't be a registry.
-    #[error("{0:?} is not the address of a registry: HOST[:PORT] is expected")]
+    /// The registry address is invalid.
+    #[error("invalid registry address {0:?}: expected HOST[:PORT]")]
     Address(String),
     /// There is no such manifest.
     #[error("manifest for {reference} not found: {message}")]
     NotFound {
-        /// The reference as the user writes it.
+        /// The reference in its familiar form.
         reference: String,
-        /// What the registry said.
+        /// The registry's error message.
         message: String,
     },
     /// There is no such blob.
     #[error("blob {digest} not found in {repository}")]
     NoBlob {
-        /// The blob.
+        /// Digest of the missing blob.
         digest: Digest,
-        /// The repository.
+        /// The familiar repository name.
         repository: String,
     },
-    /// The answer breaks the specification.
-    #[error("{url}: registry answered against the specification: {what}")]
+    /// The response violates the distribution specification.
+    #[error("{url}: invalid registry response: {what}")]
     Protocol {
-        /// The address.
+        /// The request URL.
         url: String,
-        /// What is wrong.
+        /// Description of the violation.
         what: String,
     },
 }
 
 impl ClientError {
-    /// Returns the HTTP status, if the error is an unexpected one.
+    /// Returns the status code if the error is an unexpected HTTP status.
     pub fn status(&self) -> Option<StatusCode> {
         match self {
             ClientError::Http(HttpError::Status { status, .. }) => Some(*status),
@@ -77,28 +78,29 @@ impl ClientError {
         }
     }
 
-    /// Whether the same request may well succeed a moment later.
+    /// Returns whether a retry may succeed.
     pub(crate) fn is_transient(&self) -> bool {
         matches!(self, ClientError::Http(error) if error.is_transient())
     }
 
-    /// Whether there was no connection.
+    /// Returns whether the connection could not be established.
     pub(crate) fn is_unreachable(&self) -> bool {
         matches!(self, ClientError::Http(HttpError::Connect { .. }))
     }
 
-    /// How often another attempt makes sense. After a full minute without an answer, there is only one more.
+    /// Returns the number of retries allowed for this error. Timeouts are slow, so they are retried only
+    /// once.
     pub(crate) fn retries(&self) -> u32 {
         match self {
             ClientError::Http(HttpError::Timeout { .. }) => 1,
-            // A user at a prompt does not wait that long.
+            // Too long for an interactive user to wait.
             _ if self.retry_after().is_some_and(|wait| wait > MAX_WAIT) => 0,
             _ if self.is_transient() => MAX_RETRIES,
             _ => 0,
         }
     }
 
-    /// How long the registry asks clients to wait (`Retry-After`).
+    /// Returns the delay requested in `Retry-After`.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         match self {
             ClientError::Http(HttpError::Status { retry_after, .. }) => *retry_after,

@@ -1,4 +1,4 @@
-//! Logging in: credentials are sent to a registry, which says whether it accepts them.
+//! Credential verification for `docker login`.
 
 use std::sync::Arc;
 
@@ -8,7 +8,12 @@ use http::{Method, StatusCode};
 
 use super::{Access, Client, ClientError, Registries, RegistryAuth, Request, Result, Upload};
 
-/// Checks credentials against a registry (`docker login`). Returns an identity token if the registry gave one.
+/// Verifies credentials with a registry and returns an identity token if one is issued.
+///
+/// # Errors
+///
+/// Returns [`ClientError::Address`] if `server` is invalid, [`ClientError::Login`] if the credentials are
+/// rejected, and [`ClientError::Http`] if the request fails.
 pub async fn login(
     server: &str,
     auth: &RegistryAuth,
@@ -17,7 +22,7 @@ pub async fn login(
     let host = server.trim_start_matches("https://").trim_start_matches("http://");
     let host = host.split('/').next().unwrap_or(host);
     let domain = if matches!(host, "" | "index.docker.io") { DEFAULT_DOMAIN } else { host };
-    // A host without dot and port would be read as a part of Docker Hub's names.
+    // A host without a dot or port would be parsed as a Docker Hub namespace.
     let reference = Reference::parse(&format!("{domain}/login")).ok();
     let reference = reference.filter(|found| found.domain() == domain);
     let reference = reference.ok_or_else(|| ClientError::Address(server.to_owned()))?;

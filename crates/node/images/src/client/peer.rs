@@ -1,4 +1,4 @@
-//! A peer is a repository at another registry, as a registry sees it that caches it or copies to it.
+//! Registry-to-registry client, used for pull-through caching and replication.
 
 use std::io;
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use super::{
 };
 use crate::oci::{self, DOCKER_INDEX, DOCKER_MANIFEST, Index, OCI_INDEX, OCI_MANIFEST};
 
-/// Marks a change that comes from another registry. It is not passed on, so two registries can copy to each other.
+/// Header that marks a replicated change. The receiver does not forward it, so two registries can replicate
+/// to each other.
 pub const REPLICATED_HEADER: HeaderName = HeaderName::from_static("gantry-replicated");
 
 /// A repository at another registry. Cloning is cheap.
@@ -33,7 +34,11 @@ fn unless_missing<T>(result: Result<T>) -> Result<Option<T>> {
 }
 
 impl Peer {
-    /// A repository that is only read.
+    /// Opens a repository with pull access.
+    ///
+    /// # Errors
+    ///
+    /// Fails if probing the registry to choose between HTTPS and HTTP fails.
     pub async fn source(
         name: &Reference,
         auth: Option<RegistryAuth>,
@@ -42,7 +47,11 @@ impl Peer {
         Ok(Peer(Arc::new(Client::open(name, Access::Pull, auth, ways).await?)))
     }
 
-    /// A repository that is written, too.
+    /// Opens a repository with pull and push access.
+    ///
+    /// # Errors
+    ///
+    /// Fails if probing the registry to choose between HTTPS and HTTP fails.
     pub async fn target(
         name: &Reference,
         auth: Option<RegistryAuth>,
@@ -51,7 +60,12 @@ impl Peer {
         Ok(Peer(Arc::new(Client::open(name, Access::Push, auth, ways).await?)))
     }
 
-    /// The digest of the manifest that a tag or digest names. It asks by HEAD, which Docker Hub does not count as a pull.
+    /// Resolves a tag or digest to a manifest digest, or `None` if it does not exist. Uses HEAD, which Docker
+    /// Hub does not count as a pull.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the registry is unreachable, denies access or returns an unexpected status.
     pub async fn digest(&self, selector: &str) -> Result<Option<Digest>> {
         let accept = header(&format!("{OCI_INDEX}, {DOCKER_INDEX}, {OCI_MANIFEST}, {DOCKER_MANIFEST}"));
         let (url, headers) =
@@ -65,30 +79,52 @@ impl Peer {
         }
     }
 
-    /// The media type and the content of a manifest. With a digest, it is verified.
+    /// Fetches a manifest's media type and content, or `None` if it does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the registry is unreachable or denies access, or the manifest is too large or does not match
+    /// the requested digest.
     pub async fn manifest(&self, selector: &str) -> Result<Option<(String, Vec<u8>)>> {
         let fetched = unless_missing(self.0.manifest(selector).await)?;
         Ok(fetched.map(|fetched| (fetched.media_type, fetched.content)))
     }
 
-    /// All tags; `None` if there is no such repository.
+    /// Lists all tags, or returns `None` if the repository does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the registry is unreachable, denies access, or returns an invalid or oversized list.
     pub async fn tags(&self) -> Result<Option<Vec<String>>> {
         unless_missing(self.0.tags().await)
     }
 
-    /// The manifests about a subject, as far as the registry lists them.
+    /// Lists the referrers of `subject`. The list is empty if the registry lacks the referrers API.
+    ///
+    /// # Errors
+    ///
+    /// Fails if transient errors persist after retries, or a page is oversized or cannot be followed.
     pub async fn referrers(&self, subject: &Digest) -> Result<Vec<Digest>> {
         let pages = self.0.referrers(subject).await?.unwrap_or_default();
         let pages = pages.iter().filter_map(|page| oci::read::<Index>(page).ok());
         Ok(pages.flat_map(|page| page.manifests).map(|entry| entry.digest).collect())
     }
 
-    /// Whether the repository has a blob.
+    /// Returns whether the repository contains a blob.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the registry is unreachable, denies access or returns an unexpected status.
     pub async fn has_blob(&self, digest: &Digest) -> Result<bool> {
         self.0.has_blob(digest).await
     }
 
-    /// The size of a blob, if the registry tells it, and its bytes, which are not verified. A broken download goes on.
+    /// Returns a blob's size, if known, and its unverified content, or `None` if it does not exist. The
+    /// stream resumes after interruptions.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the registry is unreachable, denies access or sends an invalid redirect.
     pub async fn blob(&self, digest: Digest) -> Result<Option<(Option<u64>, ChunkStream)>> {
         let Some((answer, _)) = unless_missing(self.0.blob(&digest, 0).await)? else { return Ok(None) };
         let size = answer.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
@@ -100,7 +136,11 @@ impl Peer {
         Ok(Some((size, pieces.boxed())))
     }
 
-    /// Sends a blob. `open` gives its bytes, for each attempt anew.
+    /// Uploads a blob. `open` is called on each attempt to stream the content.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the stream fails, or the registry is unreachable, denies access or rejects the blob.
     pub async fn put_blob(
         &self,
         digest: &Digest,
@@ -113,12 +153,20 @@ impl Peer {
     }
 
     /// Stores a manifest under a tag or its digest.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the registry is unreachable, denies access or rejects the manifest.
     pub async fn put_manifest(&self, selector: &str, media_type: &str, content: Vec<u8>) -> Result<()> {
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, header(media_type))]);
         self.change(Method::PUT, selector, headers, &Upload::Bytes(content.into())).await
     }
 
-    /// Removes a tag or a manifest; `false` if the registry does not do such things.
+    /// Deletes a tag or manifest if it exists. Returns `false` if the registry does not support the deletion.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the registry is unreachable, denies access or returns an unexpected status.
     pub async fn delete(&self, selector: &str) -> Result<bool> {
         self.0.authorizer.add_scope(format!("repository:{}:delete", self.0.reference.path()));
         match unless_missing(self.change(Method::DELETE, selector, HeaderMap::new(), &Upload::Empty).await) {
@@ -147,7 +195,9 @@ impl Peer {
         let url = request.url.clone();
         match self.0.call(request).await?.status() {
             status if status.is_success() => Ok(()),
-            status => Err(ClientError::Protocol { url, what: format!("{status} to {method}") }),
+            status => {
+                Err(ClientError::Protocol { url, what: format!("unexpected status {status} for {method}") })
+            }
         }
     }
 }
@@ -177,7 +227,12 @@ impl Download {
             Some(body) => body,
             None => match self.client.blob(&self.digest, self.offset).await? {
                 (answer, start) if start == self.offset => answer.into_body(),
-                _ => return Err(ClientError::Protocol { url: url(), what: "it ignores Range".to_owned() }),
+                _ => {
+                    return Err(ClientError::Protocol {
+                        url: url(),
+                        what: "the server ignored the Range header".to_owned(),
+                    });
+                }
             },
         };
         let (method, timeout) = (Method::GET, self.client.transport.response_timeout());

@@ -1,5 +1,4 @@
-//! The configured ways to registries: which ones need no valid certificate, which have a private CA, which
-//! mirrors come before Docker Hub, and which proxies are in between.
+//! Registry connection settings: insecure registries, private CAs, Docker Hub mirrors and proxies.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,54 +7,59 @@ use std::sync::atomic::AtomicBool;
 use gantry_http_client::{Config, Endpoint, Security};
 use gantry_model::reference::DEFAULT_DOMAIN;
 
-/// References call Docker Hub by another name than its API's host.
+/// Docker Hub's API host, which differs from the domain in image references.
 const HUB: &str = "registry-1.docker.io";
 
-/// How registries are reached from here.
+/// This node's settings for connecting to registries.
 #[derive(Clone, Debug, Default)]
 pub struct Registries {
     /// Proxies, certificates and timeouts.
     pub http: Config,
-    /// Asked before Docker Hub, in this order.
+    /// Mirrors to try, in order, before Docker Hub.
     pub mirrors: Vec<Mirror>,
-    /// The file that says whose signatures images need.
+    /// Path of the signature policy file.
     pub signature_policy: Option<PathBuf>,
-    /// Who hears of the pulls that it stops.
+    /// Receives the pulls that the signature policy rejects.
     pub refusals: Option<tokio::sync::mpsc::Sender<Refusal>>,
-    /// Whether people name registries who may not call what the host can call. A registry gets the answer of the token server
-    /// that it names, so one without TLS must then be the registry itself.
+    /// Whether untrusted tenants can choose registries. If so, a plain HTTP token server must be the registry
+    /// itself; otherwise a registry could read responses from services that only the host can reach.
     pub has_tenants: Arc<AtomicBool>,
 }
 
-/// A pull that the policy has stopped.
+/// A pull that the signature policy rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// The image's name.
     pub image: String,
-    /// The error that the one who pulled has got.
+    /// The error message returned to the client.
     pub reason: String,
 }
 
-/// A registry that has copies of Docker Hub's images.
+/// A Docker Hub mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mirror {
     host: String,
     plain: bool,
 }
 
-/// A mirror that is not written as one.
+/// An invalid mirror URL.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MirrorError {
-    /// Neither http nor https.
+    /// The scheme is neither `http` nor `https`.
     #[error("registry mirror {0:?}: expected http://HOST[:PORT] or https://HOST[:PORT]")]
     Scheme(String),
-    /// More than an address.
-    #[error("registry mirror on {0:?}: only an address is expected, without user, path and query")]
+    /// The host is invalid, or the URL includes credentials, a path or a query.
+    #[error("registry mirror {0:?}: expected only a host and port, without credentials, path or query")]
     Rest(String),
 }
 
 impl Mirror {
-    /// Reads `http[s]://host[:port][/]`, as in Docker's `registry-mirrors`.
+    /// Parses `http[s]://host[:port][/]`, as in Docker's `registry-mirrors`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the scheme or host is invalid, or the URL includes credentials, a path, a query or a
+    /// fragment.
     pub fn parse(text: &str) -> Result<Mirror, MirrorError> {
         let (plain, rest) = match (text.strip_prefix("http://"), text.strip_prefix("https://")) {
             (Some(rest), _) => (true, rest),
@@ -71,7 +75,7 @@ impl Mirror {
     }
 }
 
-/// A password is not for messages.
+/// Strips credentials from a URL so that they do not appear in messages.
 fn without_user(text: &str) -> &str {
     text.rsplit_once('@').map_or(text, |(_, rest)| rest)
 }
@@ -83,7 +87,7 @@ impl std::fmt::Display for Mirror {
 }
 
 impl Registries {
-    /// The registry itself.
+    /// Returns the endpoint of the registry for `domain`, ignoring mirrors.
     pub(crate) fn origin(&self, domain: &str) -> Endpoint {
         let host = if domain == DEFAULT_DOMAIN { HUB } else { domain };
         let security =
@@ -91,7 +95,7 @@ impl Registries {
         Endpoint { host: host.to_owned(), security }
     }
 
-    /// The mirrors that a pull asks before this registry.
+    /// Returns the mirrors to try before the registry for `domain`.
     pub(crate) fn before(&self, domain: &str) -> Vec<Endpoint> {
         let mirrors = self.mirrors.iter().filter(|_| domain == DEFAULT_DOMAIN);
         let endpoint = |mirror: &Mirror| Endpoint {

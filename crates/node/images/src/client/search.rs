@@ -12,22 +12,22 @@ use serde::Deserialize;
 
 use super::{ClientError, Registries, RegistryAuth, Result, error_message, read_limited, shown};
 
-/// Where to search Docker Hub; its images are at another host.
+/// Docker Hub's search host, which differs from its registry host.
 const HUB: &str = "index.docker.io";
-/// The largest answer; a hundred entries have some 50 KB.
+/// Maximum response size in bytes. A hundred results take about 50 KB.
 const MAX_RESPONSE_SIZE: u64 = 4 * 1024 * 1024;
 
-/// A repository that was found.
+/// A repository that matches a search.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct SearchResult {
-    /// Its name as the registry says it.
+    /// Repository name as reported by the registry.
     pub name: String,
-    /// A line about it.
+    /// Short description of the repository.
     pub description: String,
-    /// How many users like it.
+    /// Number of users who starred the repository.
     pub star_count: i64,
-    /// Whether the registry's operator maintains it.
+    /// Whether the repository is an official image.
     pub is_official: bool,
 }
 
@@ -37,8 +37,12 @@ struct SearchResponse {
     results: Vec<SearchResult>,
 }
 
-/// Asks a registry for repositories. The term may begin with the registry (`HOST[:PORT]/words`); otherwise it
-/// is for Docker Hub.
+/// Searches a registry for repositories. `term` may start with `HOST[:PORT]/`; the default is Docker Hub.
+///
+/// # Errors
+///
+/// Fails if the host is invalid or unreachable, does not support search, or returns an error or malformed
+/// results.
 pub async fn search(
     term: &str,
     limit: u32,
@@ -56,7 +60,7 @@ pub async fn search(
     let answer = transport.send(&Method::GET, &url, headers, &Upload::Empty).await?;
     let status = answer.status();
     if status != StatusCode::OK {
-        let none = format!("{domain} offers no search");
+        let none = format!("{domain} does not support search");
         let message = match status {
             StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => none,
             _ => error_message(answer, &transport).await.unwrap_or(none),
@@ -73,13 +77,13 @@ pub async fn search(
     let empty = answer.headers().get(CONTENT_LENGTH).is_some_and(|length| length == "0");
     let text = read_limited(answer, MAX_RESPONSE_SIZE, &url, &transport).await?;
     let found: SearchResponse = gantry_model::json::from_slice(&text).map_err(|error| {
-        let what = if empty { format!("{domain} offers no search") } else { error.to_string() };
+        let what = if empty { format!("{domain} does not support search") } else { error.to_string() };
         ClientError::Protocol { url: shown(&url), what }
     })?;
     Ok(found.results)
 }
 
-/// Registry and words of a term, by the rule for image names. Words alone may have any form.
+/// Splits a search term into a registry and a free-form query, detecting the registry as in image names.
 fn split(term: &str) -> Option<(String, String)> {
     if term.contains("://") {
         return None;

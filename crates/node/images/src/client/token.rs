@@ -1,5 +1,5 @@
-//! The value of `Authorization`: user and password, or the token that they are exchanged for (Docker's token
-//! authentication, RFC 6750). A token is renewed when it expires or is no longer accepted.
+//! Supplies the `Authorization` header using basic or Docker token authentication (RFC 6750). Tokens are
+//! renewed when they expire or are rejected.
 
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -18,21 +18,21 @@ use super::{Access, ClientError, RegistryAuth, Result, error_message, read_limit
 
 /// How long a token is valid if its server does not say (the distribution project's token specification).
 const DEFAULT_TOKEN_TTL: Duration = Duration::from_secs(60);
-/// A token is renewed this long before its end, because a request takes time and clocks differ.
+/// How long before expiry a token is renewed, to allow for latency and clock skew.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(5);
-/// The name under which this client is known to token servers.
+/// The `client_id` sent to token servers.
 const CLIENT_ID: &str = "gantry";
 
-/// Holds the value of `Authorization`, and obtains one when a registry asks.
+/// Caches the `Authorization` value and obtains a new one when challenged.
 #[derive(Debug)]
 pub(super) struct Authorizer {
     auth: RegistryAuth,
     access: Access,
     security: Security,
-    /// How the address of a token server without TLS must begin.
+    /// Required URL prefix for plain HTTP token servers; `None` imposes no prefix.
     plain_only_at: Option<String>,
     state: Mutex<State>,
-    /// Held while a token is requested, so that parallel requests ask only once.
+    /// Held while fetching a token, so that concurrent requests fetch only one.
     asking: tokio::sync::Mutex<()>,
 }
 
@@ -41,7 +41,7 @@ struct State {
     header: Option<HeaderValue>,
     scopes: BTreeSet<String>,
     refresh_token: Option<RefreshToken>,
-    /// The server of the present token, and the time when the token ends.
+    /// The issuer and renewal deadline of the current token.
     source: Option<Source>,
 }
 
@@ -52,7 +52,7 @@ struct Source {
     end: Instant,
 }
 
-/// As good as a password.
+/// A refresh token. It is as sensitive as a password, so `Debug` omits it.
 #[derive(Clone)]
 struct RefreshToken(String);
 
@@ -62,12 +62,12 @@ impl std::fmt::Debug for RefreshToken {
     }
 }
 
-/// What came of a challenge.
+/// The result of handling a challenge.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ChallengeOutcome {
-    /// There is something else to send now.
+    /// New credentials are available; retry the request.
     Anew,
-    /// There are no (more) credentials to offer. The text says why, if that is known.
+    /// No untried credentials remain. Contains the reason, if known.
     Nothing(Option<&'static str>),
 }
 
@@ -103,7 +103,7 @@ impl Authorizer {
         Authorizer { plain_only_at, ..self }
     }
 
-    /// What the client is for, in a word.
+    /// Returns the name of the requested action for error messages.
     pub fn access(&self) -> &'static str {
         match self.access {
             Access::Pull => "pull",
@@ -115,17 +115,17 @@ impl Authorizer {
     pub fn add_scope(&self, scope: String) {
         let mut state = self.state.lock();
         if state.scopes.insert(scope) && self.auth.registry_token.is_empty() {
-            // The token at hand does not cover it.
+            // The current token does not cover the new scope.
             state.header = None;
         }
     }
 
-    /// The token to keep instead of the password, if the token server gave one.
+    /// Returns the refresh token to store in place of the password, if one was issued.
     pub fn refresh_token(&self) -> Option<String> {
         self.state.lock().refresh_token.clone().map(|token| token.0)
     }
 
-    /// The value to send. A token that is about to end is renewed first, so that no upload is wasted.
+    /// Returns the header value, first renewing a nearly expired token so that an upload is not wasted.
     pub async fn header(&self, transport: &Transport) -> Result<Option<HeaderValue>> {
         let (header, source) = {
             let state = self.state.lock();
@@ -140,7 +140,7 @@ impl Authorizer {
         }
     }
 
-    /// Obtains what the challenges ask for. `sent` is the value that was refused.
+    /// Obtains credentials for the preferred challenge. `sent` is the header value that was rejected.
     pub async fn answer(
         &self,
         transport: &Transport,
@@ -173,7 +173,7 @@ impl Authorizer {
         ChallengeOutcome::Anew
     }
 
-    /// A registry may ask for more rights on the present repository than were requested. Its wishes for other
+    /// Adds the actions that a challenge requires on repositories already in scope. Scopes for other
     /// repositories are ignored.
     fn widen(&self, scope: Option<&str>) {
         let mut state = self.state.lock();
@@ -216,9 +216,9 @@ impl Authorizer {
         let life = life.map_or(DEFAULT_TOKEN_TTL, |life| Duration::from_secs_f64(life.min(1e6)));
         let token = [answer.token, answer.access_token].into_iter().flatten().find(|token| !token.is_empty());
         let protocol = |what: &str| ClientError::Protocol { url: shown(realm), what: what.to_owned() };
-        let token = token.ok_or_else(|| protocol("the token server gave no token"))?;
+        let token = token.ok_or_else(|| protocol("the token server returned no token"))?;
         let header = secret(&format!("Bearer {token}"));
-        let header = header.ok_or_else(|| protocol("the token server's token can't be sent"))?;
+        let header = header.ok_or_else(|| protocol("the token is not a valid HTTP header value"))?;
         let end = begun + life.saturating_sub(RENEWAL_MARGIN).max(life / 2);
         let mut state = self.state.lock();
         if let Some(token) = answer.refresh_token.filter(|token| !token.is_empty()) {
@@ -237,13 +237,14 @@ impl Authorizer {
     ) -> Result<TokenResponse> {
         let protocol = |what: &str| ClientError::Protocol { url: shown(realm), what: what.to_owned() };
         if self.security == Security::Verified && !realm.starts_with("https://") {
-            return Err(protocol("the token server is not on https, though the registry is"));
+            return Err(protocol("the registry uses https but its token server does not"));
         }
         if !realm.starts_with("https://")
             && self.plain_only_at.as_ref().is_some_and(|own| !realm.starts_with(own))
         {
             return Err(protocol(
-                "the token server is neither on https nor the registry itself, as a node with users or scoped sockets demands",
+                "on a node with users or scoped sockets, the token server must use https or be the \
+                 registry itself",
             ));
         }
         // A server that gives a new refresh token may revoke the old one.
@@ -259,8 +260,8 @@ impl Authorizer {
             let method = if refresh.is_some() { Method::POST } else { Method::GET };
             let message = error_message(answer, transport)
                 .await
-                .unwrap_or_else(|| format!("token server answered {status}"));
-            // 400 is how OAuth 2 refuses a grant (RFC 6749, 5.2).
+                .unwrap_or_else(|| format!("token server returned {status}"));
+            // OAuth 2 rejects a grant with status 400 (RFC 6749, section 5.2).
             return Err(match status {
                 StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::BAD_REQUEST => {
                     ClientError::Denied { access: self.access(), repository: self.shown_scope(), message }
@@ -269,14 +270,14 @@ impl Authorizer {
             });
         }
         let body = read_limited(answer, 1024 * 1024, realm, transport).await?;
-        serde_json::from_slice(&body).map_err(|_| protocol("the token server's answer is not valid JSON"))
+        serde_json::from_slice(&body).map_err(|_| protocol("the token server's response is not valid JSON"))
     }
 
     fn scopes(&self) -> Vec<String> {
         self.state.lock().scopes.iter().cloned().collect()
     }
 
-    /// The repository that was asked for, for the message.
+    /// Returns the requested repository for error messages.
     fn shown_scope(&self) -> String {
         let scopes = self.scopes();
         scopes.first().and_then(|scope| repository_of(scope)).unwrap_or_else(|| "the registry".to_owned())
@@ -293,7 +294,7 @@ impl Authorizer {
         pairs.extend(self.scopes().into_iter().map(|scope| ("scope", scope)));
         pairs.extend(self.auth.user().map(|(user, _)| ("account", user)));
         if self.access == Access::Login {
-            // After a login, the client keeps something other than the password.
+            // Request a refresh token so that the client need not store the password.
             pairs.extend([("offline_token", "true".to_owned()), ("client_id", CLIENT_ID.to_owned())]);
         }
         let separator = if realm.contains('?') { '&' } else { '?' };
@@ -326,7 +327,7 @@ impl Authorizer {
     }
 }
 
-/// The middle of `repository:NAME:ACTIONS`; names may have a port in front.
+/// Extracts `NAME`, which may contain a host and port, from `repository:NAME:ACTIONS`.
 fn repository_of(scope: &str) -> Option<String> {
     let (name, _) = scope.strip_prefix("repository:")?.rsplit_once(':')?;
     Some(name.to_owned())

@@ -5,79 +5,80 @@ use std::path::PathBuf;
 use rustls::pki_types::pem;
 use x509_parser::error::X509Error;
 
-/// Why an image is not accepted.
+/// A signature verification failure.
 #[derive(Debug, thiserror::Error)]
 pub enum SignatureError {
-    /// The rules can't be read. Then no image is pulled.
+    /// The policy could not be loaded, which blocks all pulls.
     #[error(transparent)]
     Policy(#[from] PolicyError),
-    /// It lacks a signature that its rule needs.
-    #[error("image {image} is refused: the rule for {rule} {wanted}; {found}")]
+    /// The image lacks a signature that its rule requires.
+    #[error("image {image} was rejected: the rule for {rule} {wanted}; {found}")]
     Refused {
-        /// Its name.
+        /// Name of the image.
         image: String,
         /// The rule's pattern.
         rule: String,
-        /// What is missing.
+        /// Description of the unmet requirement.
         wanted: String,
-        /// What is there instead.
+        /// Description of the signatures that were found.
         found: String,
     },
-    /// There is nothing to verify.
+    /// No rule requires a signature for this image.
     #[error(
-        "verify {0}: no rule needs a signature for this name (see signature-policy in the daemon's settings)"
+        "cannot verify {0}: no rule requires a signature for this name (see signature-policy in daemon.json)"
     )]
     NoRule(String),
-    /// There are no rules at all.
+    /// No signature policy is configured.
     #[error(
-        "verify {0}: this daemon has no signature policy, and pulls every image (set signature-policy in daemon.json)"
+        "cannot verify {0}: this daemon has no signature policy and accepts every image (set \
+         signature-policy in daemon.json)"
     )]
     NoPolicy(String),
 }
 
-/// Why a policy can't be used.
+/// An error loading the signature policy.
 #[derive(Debug, thiserror::Error)]
-#[error("read the signature policy {}", path.display())]
+#[error("failed to read the signature policy {}", path.display())]
 pub struct PolicyError {
     pub(crate) path: PathBuf,
     #[source]
     pub(crate) source: Box<InvalidPolicy>,
 }
 
-/// What is wrong with a policy file.
+/// The reason a policy file is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InvalidPolicy {
     #[error(transparent)]
     Read(#[from] std::io::Error),
     #[error(transparent)]
     Json(#[from] serde_json::Error),
-    #[error("the rule for {images}")]
+    #[error("invalid rule for {images}")]
     Rule { images: String, source: RuleError },
-    #[error("the rule for {images} never counts, because that for {earlier} comes first")]
+    #[error("the rule for {images} is shadowed by the earlier rule for {earlier}")]
     Shadowed { images: String, earlier: String },
 }
 
-/// What is wrong with one rule of a policy.
+/// The reason a policy rule is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RuleError {
-    #[error("it needs all signers, and names none")]
+    #[error("it requires all signers but lists none")]
     NoSigners,
-    #[error("it needs nothing, and names signers")]
+    #[error("it lists signers but requires no signature")]
     UnusedSigners,
     #[error("expected *, REGISTRY/PATH/* or a name without a tag")]
     Pattern,
-    #[error("a signer has either a key or an authority; identity and subject go with an authority")]
+    #[error("a signer must have either a key or an authority; identity and subject require an authority")]
     SignerFields,
-    #[error("read {}", path.display())]
+    #[error("failed to read {}", path.display())]
     KeyFile { path: PathBuf, source: KeyFileError },
 }
 
-/// What is wrong with the public key or the CA certificates of a signer.
+/// An error in a signer's public key or CA certificate file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeyFileError {
-    #[error("it has no PUBLIC KEY; a private one does not belong here")]
+    #[error("no PUBLIC KEY found; private keys are not accepted")]
     NoPublicKey,
-    #[error("it has no certificate")]
+    #[error("no certificate found")]
     NoCertificate,
     #[error(transparent)]
     Pem(#[from] pem::Error),
@@ -89,5 +90,5 @@ pub(crate) enum KeyFileError {
 
 /// A public key with an algorithm that is not supported.
 #[derive(Debug, thiserror::Error)]
-#[error("the key is none of P-256, P-384, RSA and Ed25519")]
+#[error("unsupported key type: expected P-256, P-384, RSA or Ed25519")]
 pub(crate) struct UnsupportedKey;

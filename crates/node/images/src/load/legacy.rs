@@ -1,6 +1,7 @@
-//! Archives of `docker save` before 1.10 (2016): a folder for each layer with its own configuration, and
-//! names in `repositories`. The ids there are random. Today an image's id is the digest of its configuration,
-//! so that is built from the layers' configurations.
+//! Loads `docker save` archives from before Docker 1.10 (2016).
+//!
+//! They contain a directory and config per layer, and list names in `repositories`. Their IDs are random, so
+//! a modern image config, and thus a new ID, is built from the layer configs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,16 +18,16 @@ use crate::error::{Error, Result};
 use crate::oci::{History, ImageConfig, MAX_LAYERS, RootFs, RunConfig};
 use crate::store::Store;
 
-/// `repositories`: the old ids by name and tag.
+/// The `repositories` file: legacy IDs by repository and tag.
 type Names = BTreeMap<String, BTreeMap<String, String>>;
 
-/// A layer, and the image that ends with it.
+/// A legacy layer's metadata, including the config of the image that has it as its top layer.
 struct Step {
     origin: Origin,
     image: ImageConfig,
 }
 
-/// The members of `<id>/json` besides the image's configuration.
+/// The fields of `<id>/json` that are not part of the image config.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Origin {
@@ -35,7 +36,7 @@ struct Origin {
 }
 
 impl Store {
-    /// The images of an old archive; `None` if it is not one.
+    /// Loads a legacy archive, or returns `None` if the archive is not in that format.
     pub(super) fn load_old(self: &Arc<Self>, files: &Files) -> Result<Option<Vec<LoadedImage>>> {
         let steps: BTreeSet<&str> = files.names().filter_map(|path| path.strip_suffix("/json")).collect();
         let names: Names = match files.document(self, "repositories")? {
@@ -52,7 +53,7 @@ impl Store {
             }
         }
         if tops.is_empty() {
-            // An image that was saved by its id is a layer that is nobody's parent.
+            // Images saved by ID have no names; their top layers are those without children.
             let read = |id: &&str| self.read_step(files, id);
             let parents: BTreeSet<String> = steps
                 .iter()

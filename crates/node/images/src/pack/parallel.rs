@@ -1,14 +1,14 @@
-//! Work on all processors whose results are needed in order.
+//! A parallel map that yields its results in order.
 
 use std::sync::mpsc::sync_channel;
 
-/// So many results of one thread wait to be taken.
+/// Number of results that each thread may buffer.
 const QUEUE_DEPTH: usize = 2;
-/// More threads would only wait for the one that takes, and hold memory.
+/// Thread limit. More threads would only wait for the consumer and use memory.
 const MAX_THREADS: usize = 8;
 
-/// Does `work` for each item, and gives the results to `take` in the order of the items. `take` runs in the calling thread, beside
-/// the work on later items. Its first error ends all work.
+/// Runs `work` on the items in parallel and passes the results, in order, to `take` on the calling thread.
+/// Stops at the first error from `take`.
 pub(super) fn in_order<I: Sync, T: Send, E>(
     items: &[I],
     work: impl Fn(&I) -> T + Sync,

@@ -12,7 +12,7 @@ use rustix::fs::{Mode, OFlags};
 use super::PackError;
 use crate::tar_split::path_of;
 
-/// Writes the tar that was unpacked into `diff`. `false`: it left no skeleton.
+/// Writes the original tar of the layer `diff`. Returns `false` if the layer has no tar-split metadata.
 pub(crate) fn write_tar(diff: &Path, root: &Root, out: &mut dyn Write) -> Result<bool, PackError> {
     let path = path_of(diff);
     let broken = |source| PackError::Read { path: path.clone(), source };
@@ -36,7 +36,7 @@ pub(crate) fn write_tar(diff: &Path, root: &Root, out: &mut dyn Write) -> Result
     Ok(true)
 }
 
-/// Opens a file of the layer. Its whole path may be longer than the kernel takes.
+/// Opens a layer file through its parent directory, because the full path may exceed `PATH_MAX`.
 fn open(root: &Root, path: &Path) -> Result<File, PackError> {
     let (dir, name) = root.parent_of(path)?;
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -44,7 +44,7 @@ fn open(root: &Root, path: &Path) -> Result<File, PackError> {
     opened.map(File::from).map_err(|errno| PackError::Read { path: path.to_path_buf(), source: errno.into() })
 }
 
-/// The next number; `None` at the end of the skeleton.
+/// Reads the next little-endian `u64`, or returns `None` at EOF.
 fn number(records: &mut impl Read) -> io::Result<Option<u64>> {
     let mut bytes = Vec::with_capacity(8);
     records.take(8).read_to_end(&mut bytes)?;

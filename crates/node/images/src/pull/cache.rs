@@ -1,4 +1,4 @@
-//! Results of steps that a build takes from a cache outside this node.
+//! Imports build step results from an external cache.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use crate::oci::{CachedStep, Descriptor, ImageConfig, MAX_CONFIG, MAX_MANIFEST, 
 use crate::progress::ProgressSink;
 use crate::store::Store;
 
-/// How much is read from a folder at once.
+/// Number of bytes per read from a cache directory.
 const CHUNK_SIZE: usize = 256 * 1024;
 
-/// A cache outside this node, of which only the list of steps is here.
+/// The index of an external build cache. Layers are fetched on demand.
 pub struct RemoteCache {
     steps: BTreeMap<Digest, (CachedStep, LayerRef)>,
     reads: StageReads,
@@ -46,7 +46,7 @@ impl RemoteCache {
         RemoteCache::of_layers(&layers, config, place)
     }
 
-    /// The cache in an image of this node.
+    /// Reads the inline cache of a local image.
     pub fn in_image(layers: &[LayerRef], config: &ImageConfig) -> RemoteCache {
         RemoteCache::of_layers(layers, config, CacheLocation::Image)
     }
@@ -58,35 +58,40 @@ impl RemoteCache {
         RemoteCache { steps: steps.collect(), reads: config.reads.clone(), location }
     }
 
-    /// The same cache with the keys that its steps have on this node.
+    /// Maps the exported cache keys to local keys using `inside`.
     pub fn with_keys(self, inside: impl Fn(Digest) -> Digest) -> RemoteCache {
         let steps = self.steps.into_iter().map(|(key, step)| (inside(key), step)).collect();
         RemoteCache { steps, ..self }
     }
 
-    /// The layer that a step has made, if it has that.
+    /// Returns the cached layer for the step `key`, if any.
     pub fn layer(&self, key: &Digest) -> Option<&LayerRef> {
         self.steps.get(key).map(|(_, layer)| layer)
     }
 
-    /// What its steps have read from other stages.
+    /// Returns the inputs that the cached steps read from other stages.
     pub fn reads(&self) -> &StageReads {
         &self.reads
     }
 
-    /// How many steps it has. Images that were made elsewhere have none.
+    /// Returns the number of cached steps, which is 0 for images from other builders.
     pub fn len(&self) -> usize {
         self.steps.len()
     }
 
-    /// Whether it has none.
+    /// Returns whether the cache contains no steps.
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty()
     }
 }
 
 impl Store {
-    /// Looks for a cache in a registry: one of its own, or an image with its cache in it.
+    /// Opens a standalone or inline build cache in a registry.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the manifest or config cannot be fetched or parsed, no manifest matches `platform`, or the
+    /// signature policy rejects the cache.
     pub async fn cache_in_registry(
         &self,
         reference: &Reference,
@@ -104,7 +109,11 @@ impl Store {
         Ok(RemoteCache::new(&manifest, &config, CacheLocation::Registry(Arc::new(client))))
     }
 
-    /// Reads the list of a cache in a folder. `manifest` is the digest of its manifest.
+    /// Opens the build cache in `dir` whose manifest has the digest `manifest`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the manifest or config is unreadable, malformed or does not match its digest.
     pub async fn cache_in_dir(&self, dir: Arc<dyn BlobDir>, manifest: &Digest) -> Result<RemoteCache> {
         let name = Reference::parse("cache")?;
         let manifest: Manifest = parse(&document(&*dir, manifest, MAX_MANIFEST).await?, "manifest", &name)?;
@@ -112,8 +121,12 @@ impl Store {
         Ok(RemoteCache::new(&manifest, &parse(&config, "configuration", &name)?, CacheLocation::Dir(dir)))
     }
 
-    /// Makes the result of a step one of this node, if the cache has it. `below` are the layers that the step began with, and
-    /// `description` is its title.
+    /// Imports the result of the step `key`, or returns `None` on a cache miss. `below` are the step's input
+    /// layers.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the layer cannot be fetched, verified or unpacked, or the catalog cannot be written.
     pub async fn take_step(
         self: &Arc<Self>,
         cache: &RemoteCache,
@@ -143,7 +156,7 @@ impl Store {
             }
             CacheLocation::Dir(dir) => self.take_layer_from(&**dir, layer, last).await?,
             CacheLocation::Image if self.catalog.read().layers.contains_key(&last) => {}
-            // The image was removed meanwhile, or has the layer above other ones.
+            // The image has been removed, or has this layer on top of different parents.
             CacheLocation::Image => return Ok(None),
         }
         let (store, key, created) = (Arc::clone(self), *key, step.created);
@@ -175,7 +188,7 @@ impl Store {
     }
 
     pub(super) async fn copy_blob(&self, dir: &dyn BlobDir, blob: &Descriptor) -> Result<()> {
-        let failed = || Error::io("read from the client's folder", blob.digest.to_string());
+        let failed = || Error::io("read the client's blob", blob.digest.to_string());
         let mut content = dir.read(&blob.digest).await.map_err(failed())?.take(blob.size);
         let mut ingest = self.content.ingest()?;
         let mut piece = vec![0; CHUNK_SIZE];
@@ -191,13 +204,13 @@ impl Store {
     }
 }
 
-/// Reads a small document from a folder.
+/// Reads a blob of at most `most` bytes from `dir` and verifies its digest.
 pub(super) async fn document(dir: &dyn BlobDir, digest: &Digest, most: u64) -> Result<Vec<u8>> {
-    let failed = || Error::io("read from the client's folder", digest.to_string());
+    let failed = || Error::io("read the client's blob", digest.to_string());
     let mut text = Vec::new();
     dir.read(digest).await.map_err(failed())?.take(most).read_to_end(&mut text).await.map_err(failed())?;
     if Digest::from_content(&text) == *digest {
         return Ok(text);
     }
-    Err(failed()(std::io::Error::other("it has other content than its name says")))
+    Err(failed()(std::io::Error::other("content does not match its digest")))
 }

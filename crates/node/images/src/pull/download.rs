@@ -1,5 +1,4 @@
-//! One layer of a pull: downloaded, verified, stored and unpacked in one pass, and resumed after a broken
-//! connection.
+//! Downloads, verifies, stores and unpacks one layer in a single pass, resuming after a broken connection.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -19,9 +18,9 @@ use crate::oci::Descriptor;
 use crate::progress::{LayerStatus, Progress, ProgressSink, Throttle};
 use crate::store::Store;
 
-/// How long a download may stand still before the next attempt.
+/// How long a download may stall before it is retried.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Pieces of a download between the network and the disk.
+/// Number of chunks buffered between the network and the disk.
 const QUEUE_DEPTH: usize = 32;
 
 /// One layer to pull.
@@ -45,7 +44,7 @@ impl LayerTask {
 
     pub async fn run(self) -> Result<LayerRef> {
         let blob = self.descriptor.digest;
-        // Another pull may be working on the same layer. Then the second one finds it done.
+        // Wait for any concurrent download of the same blob and reuse its result.
         let blob_lock = self.store.download_lock(&blob).lock_owned().await;
         let unpacked = self.store.catalog.read().layers.contains_key(&self.chain);
         let stored = self.store.content.size(&blob).is_ok_and(|size| size == self.descriptor.size);
@@ -71,8 +70,7 @@ impl LayerTask {
         Ok(layer)
     }
 
-    /// Downloads and unpacks at the same time: the network's pieces go to a blocking thread that hashes,
-    /// stores and unpacks.
+    /// Streams the download to a blocking thread that hashes, stores and unpacks it.
     async fn download(&self, guard: tokio::sync::OwnedMutexGuard<()>) -> Result<()> {
         let (pieces, incoming) = mpsc::channel(QUEUE_DEPTH);
         let (offset, offset_known) = oneshot::channel();
@@ -83,14 +81,13 @@ impl LayerTask {
             chain: self.chain,
         };
         let worker = gantry_task::spawn_blocking(move || {
-            // Released when the thread no longer uses the files, even if the pull itself was given up long
-            // before.
+            // Hold the lock until this thread stops using the files, even if the pull is canceled.
             let _guard = guard;
             sink.take(incoming, offset)
         });
         let fed = match offset_known.await {
             Ok(offset) => self.source().feed(offset, &pieces).await,
-            // The worker failed before it could begin, and knows the reason.
+            // The worker failed during setup; its error is returned below.
             Err(_) => Ok(()),
         };
         if fed.is_ok() {
@@ -98,13 +95,13 @@ impl LayerTask {
         }
         drop(pieces);
         let taken = worker.await.map_err(|_| Error::Interrupted("unpacking a layer"))?;
-        // If the download failed, the worker only saw the stream break.
+        // Report a download error first, because the worker saw only a broken stream.
         fed?;
         taken
     }
 }
 
-/// The registry's side of a download.
+/// The network side of a download.
 pub(super) struct Source<'a> {
     pub client: &'a Client,
     pub descriptor: &'a Descriptor,
@@ -117,7 +114,7 @@ impl Source<'_> {
         self.progress.report(Progress::Layer { id: self.descriptor.digest.short(), status, current, total });
     }
 
-    /// Gives the whole blob to a reader that blocks. It is not verified.
+    /// Streams the unverified blob to `take` on a blocking thread.
     pub async fn read_with(
         &self,
         take: impl FnOnce(&mut dyn Read) -> Result<()> + Send + 'static,
@@ -134,7 +131,7 @@ impl Source<'_> {
         fed.and(taken)
     }
 
-    /// Feeds the blob from `offset` on, and resumes after a broken connection.
+    /// Sends the blob from `offset` to the channel, resuming after a broken connection.
     async fn feed(&self, mut offset: u64, pieces: &mpsc::Sender<Chunk>) -> Result<()> {
         let mut pace = Throttle::new();
         let mut attempt = 0;
@@ -145,12 +142,12 @@ impl Source<'_> {
                 Ok(FeedOutcome::All | FeedOutcome::ReceiverGone) => break,
                 // In the middle of a pull, a registry that refuses connections is probably restarting.
                 Err(error) if error.is_transient() || error.is_unreachable() => {
-                    // A download that makes progress is not broken for good.
+                    // Reset the retry count whenever the download makes progress.
                     attempt = if offset > before { 0 } else { attempt + 1 };
                     if attempt > error.retries().max(u32::from(error.is_unreachable()) * MAX_RETRIES) {
                         return Err(error.into());
                     }
-                    tracing::debug!(%error, layer = %self.descriptor.digest, offset, "download is resumed");
+                    tracing::debug!(%error, layer = %self.descriptor.digest, offset, "resuming a layer download");
                     self.report(LayerStatus::Retrying, 0);
                     backoff(&error, attempt).await;
                 }
@@ -214,7 +211,7 @@ impl Source<'_> {
                 self.report(LayerStatus::Downloading, *offset);
             }
         }
-        // If the body continues, the length was a lie.
+        // Extra data means that the manifest's size is wrong.
         match tokio::time::timeout(STALL_TIMEOUT, body.frame()).await {
             Ok(Some(Ok(frame))) if frame.data_ref().is_some_and(|data| !data.is_empty()) => {
                 let what = format!("blob {digest} is longer than the manifest says");
@@ -235,7 +232,7 @@ enum Chunk {
     End,
 }
 
-/// The disk's side of a download.
+/// The disk side of a download.
 struct Sink {
     store: Arc<Store>,
     descriptor: Descriptor,
@@ -248,7 +245,7 @@ impl Sink {
         let name = self.descriptor.digest.hex();
         let result = self.take_into(&name, incoming, offset);
         if result.as_ref().is_err_and(is_damage) {
-            // Resuming wrong bytes would only give wrong bytes again.
+            // Corrupt data must not be resumed.
             self.store.content.discard_partial(&name)?;
         }
         result
@@ -290,7 +287,7 @@ impl Sink {
     }
 }
 
-/// Whether the bytes themselves are wrong, as opposed to an interruption.
+/// Returns whether the error indicates corrupt data rather than an interruption.
 fn is_damage(error: &Error) -> bool {
     let Error::Layer { source, .. } = error else { return false };
     match source {
@@ -300,7 +297,7 @@ fn is_damage(error: &Error) -> bool {
     }
 }
 
-/// Reads the pieces of a download. If they stop without the end mark, the download was given up.
+/// A blocking reader for downloaded chunks. Fails if the channel closes before [`Chunk::End`].
 struct ChunkReader {
     incoming: mpsc::Receiver<Chunk>,
     piece: Bytes,

@@ -1,4 +1,4 @@
-//! An image in a folder outside this node (an OCI layout), with which a build begins.
+//! Imports a build's base image from an OCI layout outside this node.
 
 use std::sync::Arc;
 
@@ -15,20 +15,25 @@ use crate::error::{Error, Result};
 use crate::oci::{ImageConfig, MAX_CONFIG, MAX_MANIFEST};
 use crate::store::Store;
 
-/// An image of which only the layers are here. It has no name, and is not among the node's images.
+/// An image imported from an OCI layout. Only its layers are stored; it has no name and is not listed.
 #[derive(Debug)]
 pub struct LayoutImage {
-    /// The digest of its manifest.
+    /// Digest of the image manifest.
     pub manifest: Digest,
-    /// Its configuration.
+    /// The parsed image config.
     pub config: ImageConfig,
-    /// Its layers, lowest first. They are unpacked.
+    /// The unpacked layers, base layer first.
     pub layers: Vec<LayerRef>,
 }
 
 impl Store {
-    /// Reads the image that the manifest or index `top` has for a platform. Its layers are kept in the build cache, under
-    /// the key that `key` makes of its manifest's digest.
+    /// Imports the image for `platform` from the manifest or index `top`. Its layers are kept in the build
+    /// cache, under the key that `key` derives from the manifest digest.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a blob is unreadable or invalid, no image matches `platform`, or a layer cannot be unpacked
+    /// or recorded.
     pub async fn image_in_dir(
         self: &Arc<Self>,
         dir: &dyn BlobDir,
@@ -50,7 +55,7 @@ impl Store {
         let key = key(chosen.digest);
         if self.step(&key).is_some() {
             let store = Arc::clone(self);
-            blocking("noting the use of an image", move || store.record_use(&[key])).await?;
+            blocking("recording the use of an image", move || store.record_use(&[key])).await?;
         } else if !layers.is_empty() {
             self.keep_layers(dir, key, layers.clone(), format!("FROM {}", name.familiar())).await?;
         }
@@ -69,7 +74,8 @@ impl Store {
         self.reserve_space(&lease, &layers).await;
         let chain = chain_of(&layers);
         for (layer, id) in layers.iter().zip(&chain) {
-            // A digest is no secret. Who knows only that must not get a layer that somebody else has brought.
+            // Always copy the blob: digests are not secret, so knowing one must not grant access to another
+            // user's layer.
             self.copy_blob(dir, &layer.blob).await?;
             self.take_layer_from(dir, layer, *id).await?;
         }

@@ -1,11 +1,13 @@
-//! The package of a managed plug-in. A registry keeps it like an image, with another kind of configuration. Here it is a
-//! folder of its own, because the plug-in writes to its files:
+//! Managed plugin packages.
 //!
-//! | name | content |
+//! A registry stores a plugin like an image with a different config type. Locally, each plugin has its own
+//! directory, because it writes to its root file system:
+//!
+//! | Path | Content |
 //! |---|---|
-//! | `manifest.json` | as the registry has it |
-//! | `content/` | its configuration and its layers, for a push |
-//! | `rootfs/` | the layers, unpacked on top of each other |
+//! | `manifest.json` | The unmodified registry manifest |
+//! | `content/` | The config and layer blobs, kept for pushing |
+//! | `rootfs/` | The flattened layers |
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -34,24 +36,29 @@ use crate::upload::written;
 
 const CONFIG_TYPE: &str = "application/vnd.docker.plugin.v1+json";
 
-/// A plug-in at its registry. Its layers are not fetched yet.
+/// A plugin in a registry, whose layers have not been downloaded yet.
 #[derive(Debug)]
 pub struct RemotePlugin {
-    /// The digest that its name leads to.
+    /// The digest that the plugin's reference resolved to.
     pub digest: Digest,
-    /// Its configuration.
+    /// The raw plugin config.
     pub config: Vec<u8>,
     client: Client,
     manifest: Manifest,
     manifest_text: Vec<u8>,
 }
 
-/// The folder of a package.
+/// The directory of a local plugin package.
 #[derive(Debug, Clone)]
 pub struct PluginPackage(pub PathBuf);
 
 impl Store {
-    /// Asks the mirrors, and then the registry, for a plug-in.
+    /// Fetches a plugin's manifest and config, trying mirrors before the registry.
+    ///
+    /// # Errors
+    ///
+    /// Fails if they cannot be fetched, the manifest does not describe a valid plugin for this platform, or
+    /// the signature policy rejects it.
     pub async fn remote_plugin(
         &self,
         reference: &Reference,
@@ -93,7 +100,7 @@ impl Store {
         let wrong = |what| Error::Document { document: "manifest", image: reference.familiar(), what };
         if manifest.config.media_type != CONFIG_TYPE {
             return Err(wrong(format!(
-                "it is no plugin: its configuration is {:?}",
+                "it is not a plugin: its configuration is {:?}",
                 manifest.config.media_type
             )));
         }
@@ -106,7 +113,11 @@ impl Store {
 }
 
 impl RemotePlugin {
-    /// Fills the folder of a package.
+    /// Downloads and unpacks the plugin into `package`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a layer cannot be downloaded, verified or unpacked, or the directory cannot be written.
     pub async fn download(&self, package: &PluginPackage, progress: &dyn ProgressSink) -> Result<()> {
         let content = package.content()?;
         for descriptor in &self.manifest.layers {
@@ -128,18 +139,25 @@ impl RemotePlugin {
 }
 
 impl PluginPackage {
-    /// Its root file system.
+    /// Returns the path of the plugin's root file system.
     pub fn rootfs(&self) -> PathBuf {
         self.0.join("rootfs")
     }
 
     fn content(&self) -> Result<ContentStore> {
-        fs::create_dir_all(self.rootfs()).map_err(Error::io("create folder", &self.rootfs()))?;
+        fs::create_dir_all(self.rootfs()).map_err(Error::io("create directory", &self.rootfs()))?;
         Ok(ContentStore::open(&self.0.join("content"))?)
     }
 
-    /// Fills the folder from an archive with `config.json` and `rootfs/`. `complete` gets that configuration with the
-    /// digest of the plain layer, and returns the one to store. Blocks.
+    /// Creates the package from an archive that contains `config.json` and `rootfs/`. Performs blocking I/O.
+    ///
+    /// `complete` receives the config and the layer's diff ID, and produces the final config, which is stored
+    /// and returned.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the archive is invalid or lacks either entry, `complete` fails, or the directory cannot be
+    /// written.
     pub fn create<E: From<Error>>(
         &self,
         archive: impl Read,
@@ -161,18 +179,19 @@ impl PluginPackage {
         Ok(config)
     }
 
-    /// Moves the archive's root file system into its place, and returns its configuration.
+    /// Extracts the archive, moves `rootfs/` into place and returns the content of `config.json`.
     fn take_apart(&self, archive: impl Read) -> Result<Vec<u8>> {
         let dir = self.0.join("given");
-        fs::create_dir_all(&dir).map_err(Error::io("create folder", &dir))?;
+        fs::create_dir_all(&dir).map_err(Error::io("create directory", &dir))?;
         unpack_into(archive, &dir)?;
         let mut config = Vec::new();
         let file = open(&dir)?.open_regular(Path::new("config.json"), gantry_linux::root::Links::Follow);
-        let file = file.map_err(|error| Error::archive_because(OPERATION, "it has no config.json", error))?;
+        let file =
+            file.map_err(|error| Error::archive_because(OPERATION, "the archive has no config.json", error))?;
         file.take(MAX_CONFIG).read_to_end(&mut config).map_err(Error::io("read config.json in", &dir))?;
-        // A link in its place would lead to the host.
+        // Reject a symlink, which could point to host files.
         if !dir.join("rootfs").symlink_metadata().is_ok_and(|found| found.is_dir()) {
-            return Err(Error::archive(OPERATION, "it has no folder rootfs"));
+            return Err(Error::archive(OPERATION, "the archive has no rootfs directory"));
         }
         fs::rename(dir.join("rootfs"), self.rootfs())
             .map_err(Error::io("move into place", &self.rootfs()))?;
@@ -180,7 +199,7 @@ impl PluginPackage {
         Ok(config)
     }
 
-    /// Stores the root file system as one layer. Also returns the digest of its plain form.
+    /// Stores the root file system as one layer and returns its descriptor and diff ID.
     fn pack(&self) -> Result<(Descriptor, Digest)> {
         let blob = BufWriter::new(self.content()?.ingest()?);
         let mut packed = flate2::write::GzEncoder::new(blob, flate2::Compression::fast());
@@ -216,7 +235,7 @@ impl PluginPackage {
         whiteouts.iter().try_for_each(|whiteout| root.remove_all(whiteout)).map_err(stuck)
     }
 
-    /// Writes the two documents, and waits until the disk has the whole package.
+    /// Writes the config and manifest, then syncs the package to disk.
     fn finish(&self, config: &[u8], manifest: &[u8]) -> Result<()> {
         self.content()?.put(config)?;
         let path = self.0.join("manifest.json");
@@ -225,7 +244,12 @@ impl PluginPackage {
         synced.map_err(Error::io("flush", &self.0))
     }
 
-    /// Stores the package under a name. Returns its digest and the size of its manifest.
+    /// Pushes the package to `reference` and returns the manifest's digest and size.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the package is unreadable, or the registry is unreachable, denies access or rejects an
+    /// upload.
     pub async fn push(
         &self,
         reference: &Reference,
@@ -266,18 +290,21 @@ fn open(dir: &Path) -> Result<Root> {
 
 fn entries(archive: impl Read) -> Result<TarReader<impl io::BufRead>> {
     let plain = DecompressedReader::new(archive, Limits::default());
-    let plain = plain.map_err(|error| Error::archive_because(OPERATION, "it cannot be read", error))?;
+    let plain =
+        plain.map_err(|error| Error::archive_because(OPERATION, "the archive is unreadable", error))?;
     Ok(TarReader::new(BufReader::with_capacity(128 << 10, plain)))
 }
 
 fn unpack_into(archive: impl Read, dir: &Path) -> Result<()> {
     let unpacked = unpack(&mut entries(archive)?, open(dir)?, &Limits::default(), Whiteouts::Literal);
-    unpacked.map(drop).map_err(|error| Error::archive_because(OPERATION, "its archive is refused", error))
+    unpacked
+        .map(drop)
+        .map_err(|error| Error::archive_because(OPERATION, "the archive cannot be extracted", error))
 }
 
 fn whiteouts(layer: File) -> Result<Vec<PathBuf>> {
     let (mut archive, mut found) = (entries(layer)?, Vec::new());
-    let unreadable = |error| Error::archive_because(OPERATION, "it cannot be read", error);
+    let unreadable = |error| Error::archive_because(OPERATION, "the archive is unreadable", error);
     while let Some(entry) = archive.next_entry().map_err(unreadable)? {
         let path = Path::new(OsStr::from_bytes(&entry.path));
         found.extend(

@@ -1,4 +1,4 @@
-//! Checking the signatures of an image at its registry, for a pull or for somebody who only asks.
+//! Verifies the signatures of an image in its registry, during a pull or on request.
 
 use gantry_model::digest::Digest;
 use gantry_model::error::chain;
@@ -11,19 +11,19 @@ use crate::error::Result;
 use crate::signature::{AcceptedSignature, Policy, Refusal, SignatureError};
 use crate::store::Store;
 
-/// An image that meets its rule.
+/// An image that satisfies the signature policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedImage {
-    /// Digest of the manifest or index that the name leads to.
+    /// Digest of the manifest or index that the reference resolved to.
     pub digest: Digest,
-    /// The rule's pattern.
+    /// Image pattern of the matching rule.
     pub rule: String,
-    /// The signatures that count.
+    /// The signatures that satisfied the rule.
     pub signatures: Vec<AcceptedSignature>,
 }
 
-/// Stops a pull of an image that lacks the signatures that its name needs. `top` is what the name leads to, and `chosen` is the
-/// manifest in it for one platform.
+/// Enforces the signature policy for a pull. `top` is the manifest or index that the reference resolved to,
+/// and `chosen` is the selected platform manifest.
 pub(crate) async fn admit(
     client: &Client,
     reference: &Reference,
@@ -31,15 +31,16 @@ pub(crate) async fn admit(
     registries: &Registries,
 ) -> Result<()> {
     let Err(error) = check(client, reference, (top, chosen), registries).await else { return Ok(()) };
-    // After a mirror, the registry itself is asked.
+    // A mirror's result is not final, because the registry is tried next.
     if let Some(refusals) = registries.refusals.as_ref().filter(|_| !client.is_of_mirror()) {
-        // Without a listener, the one who pulls is still told.
+        // The caller receives the error even if there is no subscriber.
         let _ = refusals.send(Refusal { image: reference.familiar(), reason: chain(&error) }).await;
     }
     Err(error)
 }
 
-/// The signatures that count; `None` if the name needs none. The policy is read each time, so a change needs no restart.
+/// Returns the accepted signatures, or `None` if none are required. The policy is read on every call, so
+/// changes need no restart.
 async fn check(
     client: &Client,
     reference: &Reference,
@@ -58,7 +59,12 @@ async fn check(
 }
 
 impl Store {
-    /// Checks an image as a pull would, without fetching it. A name that needs no signature is an error.
+    /// Verifies an image's signatures without pulling it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the manifest cannot be fetched, the policy is missing or invalid, no rule requires a
+    /// signature for this image, or the rule is not satisfied.
     pub async fn verify(&self, reference: &Reference, options: &PullOptions) -> Result<VerifiedImage> {
         let (reference, registries) = (reference.clone().with_default_tag(), &options.registries);
         if registries.signature_policy.is_none() {

@@ -1,4 +1,4 @@
-//! cosign's two formats: a payload with its signature in annotations ("simple signing"), and Sigstore's bundle.
+//! Parsers for cosign's two formats: simple signing and Sigstore bundles.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ use serde_json::Value;
 use super::{Family, ParsedSignature, Rejection, Signature, is_about, parse};
 
 pub(super) const SIMPLE: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
-/// The beginning of the types of all versions.
+/// Media type prefix shared by all bundle versions.
 pub(super) const BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
-/// The predicate of a signature. Other bundles are attestations: they say something about an image, which may be bad.
+/// Predicate type of a signature. Other bundles are attestations, which do not imply approval of the image.
 pub(super) const SIGN_PREDICATE: &str = "https://sigstore.dev/cosign/sign/v1";
 const STATEMENT: &str = "application/vnd.in-toto+json";
 
@@ -55,7 +55,8 @@ pub(super) fn bundle(text: &[u8], digest: &Digest) -> ParsedSignature {
     let older = material["x509CertificateChain"]["certificates"].as_array().into_iter().flatten();
     let chain = material.get("certificate").into_iter().chain(older);
     let chain = chain.map(|one| decode(one["rawBytes"].as_str()).map(CertificateDer::from));
-    // DSSE's "pre-authentication encoding". With the type that we expect, a payload of another type does not verify.
+    // DSSE pre-authentication encoding. Using the expected type makes any other payload type fail
+    // verification.
     let head = format!("DSSEv1 {} {STATEMENT} {} ", STATEMENT.len(), payload.len());
     Ok(Signature {
         format: "cosign bundle",

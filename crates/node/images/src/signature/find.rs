@@ -1,4 +1,4 @@
-//! The places of signatures in a registry: cosign's tag `sha256-….sig`, and the referrers of a digest.
+//! Discovers signatures through cosign's `sha256-….sig` tag and through referrers.
 
 use gantry_model::digest::Digest;
 use jiff::Timestamp;
@@ -8,11 +8,11 @@ use crate::client::{Client, ClientError};
 use crate::oci::{Descriptor, Manifest};
 use crate::referrer;
 
-/// The most manifests and the most signatures that are read for one digest, and the most bytes of a signature.
+/// Maximum number of manifests, and of signatures, read per digest.
 const MAX_SIGNATURES: usize = 100;
 const MAX_SIGNATURE_SIZE: u64 = 256 << 10;
 
-/// The types under which signatures are listed. Some clients list a bundle by the type of its empty configuration.
+/// Artifact types that may contain signatures. Some clients list a bundle under its empty config's type.
 const ARTIFACT_TYPES: [&str; 4] = [
     cosign::BUNDLE,
     notation::ARTIFACT,
@@ -20,7 +20,7 @@ const ARTIFACT_TYPES: [&str; 4] = [
     "application/vnd.oci.empty.v1+json",
 ];
 
-/// The signatures of a digest. What can't be fetched is a reason among the others.
+/// Fetches all signatures of `digest`. Fetch errors are returned as rejections.
 pub(super) async fn all(client: &Client, digest: &Digest, now: Timestamp) -> Vec<ParsedSignature> {
     let (mut readings, mut selectors) = (Vec::new(), vec![format!("sha256-{}.sig", digest.hex())]);
     match referrer::for_subject(client, digest).await {
@@ -35,7 +35,7 @@ pub(super) async fn all(client: &Client, digest: &Digest, now: Timestamp) -> Vec
             Err(error) => {
                 let is_transient = error.is_transient();
                 readings.push(Err(Rejection::Fetch(error)));
-                // A registry that fails would be asked again and again, each time with patience.
+                // Stop early: every further request to a failing registry would go through all its retries.
                 if is_transient {
                     break;
                 }

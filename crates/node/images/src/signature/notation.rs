@@ -1,4 +1,4 @@
-//! The two envelopes of the Notary Project: JWS (RFC 7515) and COSE (RFC 9052).
+//! Parsers for Notary Project signature envelopes: JWS (RFC 7515) and COSE (RFC 9052).
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -80,7 +80,8 @@ pub(super) fn cose(bytes: &[u8], digest: &Digest, now: Timestamp) -> ParsedSigna
     Ok(signature)
 }
 
-/// COSE_Sign1 has the tag 18. The headers 2, 3 and 33 are `crit`, the content's type, and the chain (RFC 9360).
+/// Decodes a `COSE_Sign1` envelope (tag 18). Headers 2, 3 and 33 are `crit`, the content type and the
+/// certificate chain (RFC 9360).
 fn cose_parts(bytes: &[u8]) -> Option<(Protected, Vec<u8>, Signature)> {
     let envelope: Cbor = ciborium::from_reader(bytes).ok()?;
     let (18, parts) = envelope.as_tag()? else { return None };

@@ -1,4 +1,4 @@
-//! The policy: a file of rules that say which images need whose signatures. The first rule that fits a name counts.
+//! The signature policy file, which maps image names to required signers. The first matching rule applies.
 
 use std::path::Path;
 
@@ -8,10 +8,10 @@ use serde::Deserialize;
 use super::signer::{RawSigner, Signer};
 use crate::error::{InvalidPolicy, PolicyError, RuleError};
 
-/// Docker Hub's other names.
+/// Alternative hostnames of Docker Hub.
 const HUB: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
 
-/// See the module's text.
+/// An ordered list of rules that specify the signatures required for each image name.
 #[derive(Debug)]
 pub struct Policy(Vec<Rule>);
 
@@ -35,24 +35,24 @@ struct RawRule {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Threshold {
-    /// One. Without signers, every image is refused.
+    /// At least one. With no signers, every image is rejected.
     #[default]
     Any,
     All,
     Nothing,
 }
 
-/// What some images need.
+/// The signature requirement for images that match a pattern.
 #[derive(Debug)]
 pub(crate) struct Rule {
-    /// The pattern as it is written.
+    /// The pattern as written in the policy file.
     pub images: String,
     names: Names,
     needs: Threshold,
     pub(super) signers: Vec<Signer>,
 }
 
-/// Whole names in the form of [`canonical`].
+/// An exact name or a name prefix, in [`canonical`] form.
 #[derive(Debug)]
 enum Names {
     One(String),
@@ -60,7 +60,7 @@ enum Names {
 }
 
 impl Names {
-    /// Whether all the other names are among these.
+    /// Returns whether this pattern matches every name that `others` matches.
     fn cover(&self, others: &Names) -> bool {
         match (self, others) {
             (Names::One(one), Names::One(other)) => one == other,
@@ -73,7 +73,11 @@ impl Names {
 }
 
 impl Policy {
-    /// Reads the file, and the keys and certificates that it names. Blocks.
+    /// Loads a policy and the keys and certificates it references. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file is unreadable or malformed, or a rule is invalid or shadowed by an earlier one.
     pub fn read(path: &Path) -> Result<Policy, PolicyError> {
         let read = || -> Result<Policy, InvalidPolicy> {
             let file: File = serde_json::from_slice(&std::fs::read(path)?)?;
@@ -95,7 +99,7 @@ impl Policy {
         read().map_err(|source| PolicyError { path: path.to_owned(), source: Box::new(source) })
     }
 
-    /// The rule for an image; `None` if it needs no signature.
+    /// Returns the rule for an image, or `None` if it requires no signature.
     pub(crate) fn into_rule(self, reference: &Reference) -> Option<Rule> {
         let name = Names::One(canonical(reference));
         self.0
@@ -122,7 +126,7 @@ impl Rule {
         signed >= if self.needs == Threshold::All { self.signers.len() } else { 1 }
     }
 
-    /// What an image lacks, after "the rule".
+    /// Describes the unmet requirement as a phrase that follows "the rule".
     pub(super) fn wanted(&self, missing: &[&str]) -> String {
         match missing {
             [] => "accepts no image".to_owned(),
@@ -135,7 +139,7 @@ impl Rule {
 }
 
 fn names(pattern: &str) -> Option<Names> {
-    // Two components, so that a name on Docker Hub does not become an official one.
+    // Use two components so that Docker Hub names are not normalized to `library/`.
     const ANY: &str = "x/x";
     let whole = |text: &str| {
         let plain =
@@ -148,13 +152,13 @@ fn names(pattern: &str) -> Option<Names> {
             Some(Names::Beginning(whole(&format!("{dir}{ANY}"))?.strip_suffix(ANY)?.to_owned()))
         }
         Some(_) => None,
-        // "registry.example" alone would be an official image of Docker Hub, and the rule would fit nothing.
+        // A bare "registry.example" would parse as an official Docker Hub image and never match.
         None if !pattern.contains('/') && pattern.contains('.') => None,
         None => whole(pattern).map(Names::One),
     }
 }
 
-/// A name in which other spellings of the same registry are the same.
+/// Normalizes a repository name so that equivalent spellings of its registry compare equal.
 fn canonical(reference: &Reference) -> String {
     let domain = reference.domain().to_ascii_lowercase();
     let with_port = domain.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
@@ -205,10 +209,10 @@ mod tests {
             (r#"{"images": "*", "signer": []}"#, "unknown field `signer`"),
             (
                 r#"{"images": "reg.example/*", "needs": "nothing"}, {"images": "REG.example/team/*"}"#,
-                "never counts",
+                "is shadowed by",
             ),
             (r#"{"images": "*", "signers": [{"key": "/dev/null"}]}"#, "no PUBLIC KEY"),
-            (r#"{"images": "*", "needs": "all"}"#, "names none"),
+            (r#"{"images": "*", "needs": "all"}"#, "lists none"),
             (r#"{"images": "*", "signers": [{"key": "none.pub"}]}"#, "none.pub"),
             (
                 r#"{"images": "*", "signers": [{"key": "a", "identity": "me"}]}"#,

@@ -1,5 +1,5 @@
-//! Signers: a public key, or the holders of certificates from an authority. Certificates must be valid now, because no
-//! time stamp or public log is asked.
+//! Signers, identified by a public key or a CA-issued certificate. Certificates must be currently valid,
+//! because no timestamp authority or transparency log is consulted.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub(super) struct RawSigner {
     subject: std::collections::BTreeMap<String, String>,
 }
 
-/// See the module's text.
+/// A named signer and its trust root.
 #[derive(Debug)]
 pub(super) struct Signer {
     pub name: String,
@@ -44,36 +44,36 @@ enum TrustRoot {
     Certificate { authorities: Vec<CertificateDer<'static>>, holder: CertIdentity },
 }
 
-/// What a certificate must say about its holder.
+/// Identity constraints on a signing certificate.
 #[derive(Debug)]
 struct CertIdentity {
-    /// One of its alternative names: a mail address, a URI or a host.
+    /// A required subject alternative name: an email address, URI or DNS name.
     identity: Option<String>,
-    /// Parts of its subject, such as `O` and `CN`.
+    /// Required subject attributes, such as `O` and `CN`.
     subject: std::collections::BTreeMap<String, String>,
 }
 
-/// Why a signature was not made by a signer.
+/// The reason a signature does not match a signer.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Mismatch {
     #[error("it has no certificate")]
     NoCertificate,
-    #[error("its certificate")]
+    #[error("its certificate is malformed")]
     Malformed(#[source] x509_parser::nom::Err<X509Error>),
-    #[error("its certificate is valid from {from} to {to}")]
+    #[error("its certificate is only valid from {from} to {to}")]
     Validity { from: ASN1Time, to: ASN1Time },
     #[error("its certificate is not trusted")]
     Untrusted(#[source] webpki::Error),
-    #[error("its certificate is that of {subject} {names:?}")]
+    #[error("its certificate was issued to {subject} {names:?}")]
     Identity { subject: String, names: Vec<String> },
     #[error(transparent)]
     Unsupported(#[from] UnsupportedKey),
-    #[error("the key does not fit")]
+    #[error("the key does not match")]
     Key,
 }
 
 impl Signer {
-    /// Reads its file, whose path may be relative to a folder.
+    /// Loads the signer's key or CA file, resolving a relative path against `dir`.
     pub fn read(written: RawSigner, dir: &Path) -> Result<Signer, RuleError> {
         let RawSigner { name, key, authority, identity, subject } = written;
         let (file, trust_root) = match (&key, &authority) {
@@ -91,7 +91,7 @@ impl Signer {
         Ok(Signer { name: name.or(identity).unwrap_or_else(|| file.display().to_string()), trust_root })
     }
 
-    /// Returns the bytes of the key that has made a signature, or says why it is not this signer's.
+    /// Verifies that this signer produced `signature` and returns the public key used.
     pub fn has_made(&self, signature: &Signature, now: Timestamp) -> Result<Vec<u8>, Mismatch> {
         let (authorities, holder) = match &self.trust_root {
             TrustRoot::Key(key) => return key.has_made(signature),
@@ -103,7 +103,7 @@ impl Signer {
         if !(validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&now.as_second()) {
             return Err(Mismatch::Validity { from: validity.not_before, to: validity.not_after });
         }
-        // A certificate that the administrator names itself needs nobody to vouch for it.
+        // A certificate listed directly in the policy needs no chain validation.
         if !authorities.contains(own) {
             leads_to(authorities, own, between, now).map_err(Mismatch::Untrusted)?;
         }
@@ -197,7 +197,7 @@ impl Key {
         Ok(Key { kind, bytes: info.subject_public_key.data.to_vec() })
     }
 
-    /// The key alone decides about the algorithms. What a signature says about them is not believed.
+    /// Verifies a signature. The algorithm is derived from the key, never from the untrusted signature.
     fn has_made(&self, signature: &Signature) -> Result<Vec<u8>, Mismatch> {
         use ring::signature::*;
         let algorithms: &[&'static dyn VerificationAlgorithm] = match (signature.family, self.kind) {

@@ -1,19 +1,19 @@
-//! A tally: which signatures of an image fit which signers of its rule. One key counts for one signer only, so a rule for two
-//! persons is not met by one whose certificate fits both.
+//! Assigns signatures to a rule's signers. Each key counts for only one signer, so one certificate that
+//! matches two signers cannot satisfy both.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::AcceptedSignature;
 
-/// See the module's text. Signers are known by their places in the rule.
+/// Verification results per signer, indexed by position in the rule.
 pub(super) struct Tally {
-    /// For each signer, the signatures that fit, each after the bytes of its key.
+    /// The matching signatures of each signer, with their public keys.
     pub fitting: Vec<Vec<(Vec<u8>, AcceptedSignature)>>,
-    /// Why a signature does not count for a signer, or for anybody.
+    /// Rejection reasons by signer index; `None` applies to all signers.
     pub reasons: Vec<(Option<usize>, String)>,
 }
 
-/// For each key, the signer for whom it counts, and the signature.
+/// The signer index and signature assigned to each public key.
 type KeyAssignments<'t> = BTreeMap<&'t [u8], (usize, &'t AcceptedSignature)>;
 
 impl Tally {
@@ -21,7 +21,7 @@ impl Tally {
         Tally { fitting: vec![Vec::new(); signers], reasons: Vec::new() }
     }
 
-    /// The signature that counts for each signer. As many as possible get one, whatever their order is.
+    /// Returns the signature assigned to each signer, maximizing the number of satisfied signers.
     pub fn accepted(&self) -> Vec<Option<&AcceptedSignature>> {
         let (mut shares, mut accepted) = (KeyAssignments::new(), vec![None; self.fitting.len()]);
         for signer in 0..self.fitting.len() {
@@ -31,7 +31,8 @@ impl Tally {
         accepted
     }
 
-    /// Gives a signer a key that is free, or whose holder can take another (Kuhn's algorithm for matchings).
+    /// Assigns a key to `signer`, reassigning other signers if necessary (Kuhn's bipartite matching
+    /// algorithm).
     fn find_key<'t>(
         &'t self,
         signer: usize,
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
     use gantry_model::digest::Digest;
 
-    /// Each letter is a key. The result has the one that counts for each signer.
+    /// Returns the key assigned to each signer. Each letter represents a key.
     fn shared(signers: &[&str]) -> String {
         let signature = |key: char| {
             (

@@ -1,7 +1,7 @@
-//! A lease protects work in progress, because no record names its layers and blobs yet.
+//! Leases protect the layers and blobs of in-progress operations, which no record references yet.
 //!
-//! While there is any lease, the store is not searched for garbage. But a busy node always has one, and its disk must not
-//! fill. So work that takes long claims what it relies on, and [`crate::eviction`] goes on with everything else.
+//! Any lease suspends garbage collection. Because a busy node always has one, long-running operations claim
+//! the specific content they need, and [`crate::eviction`] can still free the rest.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -14,20 +14,20 @@ use crate::catalog::{LayerRef, chain_of};
 /// What a lease protects from eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LeaseScope {
-    /// Everything, because the work does not know in advance what it needs.
+    /// Everything, for operations that cannot know in advance which content they need.
     All,
-    /// What the work claims.
+    /// Only the content claimed through this lease.
     Claimed,
-    /// What any build claims. Builds share their steps, so their claims are not told apart.
+    /// The content claimed by any build. Builds share steps, so they also share claims.
     Builds,
 }
 
 #[derive(Debug)]
 struct LeaseState {
     scope: LeaseScope,
-    /// Ids of images, keys of steps, chain ids and digests of blobs.
+    /// Claimed image IDs, step keys, chain IDs and blob digests.
     claims: HashSet<Digest>,
-    /// Bytes that the work is going to write.
+    /// Number of bytes that the operation expects to write.
     pending_bytes: u64,
 }
 
@@ -36,9 +36,9 @@ struct LeaseState {
 pub(crate) struct Leases {
     open: HashMap<u64, LeaseState>,
     next: u64,
-    /// Whether garbage is to be searched for when the last lease is gone.
+    /// Whether to run garbage collection when the last lease is released.
     pub wanted: bool,
-    /// Layers and blobs of what was evicted, until they are removed.
+    /// Layers and blobs of evicted objects that await deletion.
     pub orphans: HashSet<Digest>,
 }
 
@@ -59,7 +59,7 @@ impl Leases {
         self.open.values().fold(0, |sum, terms| sum.saturating_add(terms.pending_bytes))
     }
 
-    /// Claims an image or a step for the builds that run now.
+    /// Claims an image or step, and its layers, for all running builds.
     pub fn claim_for_builds(&mut self, key: Digest, layers: &[LayerRef]) {
         for terms in self.open.values_mut().filter(|terms| terms.scope == LeaseScope::Builds) {
             terms.claims.extend(parts_of(layers).chain([key]));
@@ -67,12 +67,12 @@ impl Leases {
     }
 }
 
-/// The chain ids of layers, and the digests of their blobs.
+/// Iterates over the chain IDs and blob digests of `layers`.
 pub(crate) fn parts_of(layers: &[LayerRef]) -> impl Iterator<Item = Digest> {
     chain_of(layers).into_iter().chain(layers.iter().map(|layer| layer.blob.digest))
 }
 
-/// See the module's text.
+/// A guard that protects an operation's content until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Lease {
     store: Arc<Store>,
@@ -92,18 +92,17 @@ impl Lease {
         self.store.leases.lock().open.get_mut(&self.number).map(change);
     }
 
-    /// Protects these from now on. Whoever claims looks afterwards whether they exist.
+    /// Protects `digests` from eviction. Callers must check for existence after claiming.
     pub fn claim(&self, digests: impl IntoIterator<Item = Digest>) {
         self.change(|terms| terms.claims.extend(digests));
     }
 
-    /// Says how many bytes the work is going to write.
+    /// Sets the number of bytes that the operation expects to write.
     pub fn expect(&self, bytes: u64) {
         self.change(|terms| terms.pending_bytes = bytes);
     }
 
-    /// Asks for a collection when the last lease is gone, because the work leaves something that nobody
-    /// needs.
+    /// Schedules garbage collection for when the last lease is released.
     pub fn collect_after(&self) {
         self.store.leases.lock().wanted = true;
     }
@@ -118,12 +117,12 @@ impl Drop for Lease {
         };
         if collect {
             let store = Arc::clone(&self.store);
-            // The holder may be an async task, whose thread must not wait for the disk.
+            // Use a new thread, because the lease may be dropped on an async task.
             std::thread::spawn(move || {
                 if let Err(error) = store.gc() {
                     tracing::warn!(
                         error = gantry_model::error::chain(&error),
-                        "collection of unused layers and blobs"
+                        "failed to garbage-collect unused layers and blobs"
                     );
                 }
             });

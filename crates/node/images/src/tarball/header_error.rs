@@ -1,13 +1,13 @@
 //! The ways in which the header of a tar entry can be malformed.
 
-/// What is wrong with a header, its PAX records or its sparse map.
+/// A defect in a header, its PAX records or its sparse map.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub enum HeaderError {
     /// The checksum is wrong.
     #[error("header checksum does not match")]
     Checksum,
     /// The type flag is unknown.
-    #[error("unknown type of entry")]
+    #[error("unknown entry type")]
     UnknownType,
     /// The UID or GID does not fit in 32 bits.
     #[error("owner is out of range")]
@@ -55,13 +55,13 @@ pub enum HeaderError {
     #[error("sparse map is too long")]
     MapTooLong,
     /// A line of the sparse map is too long.
-    #[error("sparse map without line ends")]
+    #[error("sparse map line is too long")]
     MapWithoutNewlines,
     /// The entry ends within its sparse map.
     #[error("sparse map is longer than the entry")]
     MapBeyondEntry,
     /// Segments overlap or are out of order.
-    #[error("sparse map does not ascend")]
+    #[error("sparse map segments overlap or are out of order")]
     MapUnordered,
     /// The end of a segment does not fit in 64 bits.
     #[error("sparse map is out of range")]

@@ -8,7 +8,7 @@ use super::{HeaderError, Result, TarError};
 const XATTR: &[u8] = b"SCHILY.xattr.";
 const SPARSE: &[u8] = b"GNU.sparse.";
 
-/// What side records say about the next entry.
+/// Header overrides for the next entry.
 #[derive(Debug, Default)]
 pub(super) struct ExtendedHeader {
     pub path: Option<Vec<u8>>,
@@ -22,7 +22,8 @@ pub(super) struct ExtendedHeader {
 }
 
 impl ExtendedHeader {
-    /// Applies an extended header: records of the form `LENGTH KEY=VALUE\n`, where LENGTH counts the whole record.
+    /// Applies an extended header: records of the form `LENGTH KEY=VALUE\n`, where LENGTH counts the whole
+    /// record.
     pub fn read_pax(&mut self, mut text: &[u8], entry: u64) -> Result<()> {
         let wrong = |what| TarError::Header { entry, what };
         while !text.is_empty() {
@@ -104,7 +105,7 @@ pub(super) fn number(value: &[u8]) -> std::result::Result<Option<u64>, HeaderErr
     text.parse().map(Some).map_err(|_| HeaderError::PaxNumber)
 }
 
-/// Seconds with an optional fraction; negative before 1970.
+/// Parses a Unix timestamp with an optional sign and fraction.
 fn time(value: &[u8]) -> std::result::Result<Option<FileTime>, HeaderError> {
     if value.is_empty() {
         return Ok(None);
@@ -119,7 +120,7 @@ fn time(value: &[u8]) -> std::result::Result<Option<FileTime>, HeaderError> {
     let digits = fraction.bytes().chain(std::iter::repeat(b'0')).take(9);
     let nanoseconds = digits.fold(0u32, |value, digit| value * 10 + u32::from(digit - b'0'));
     if whole.starts_with('-') && nanoseconds > 0 {
-        // -1.25 is a quarter before second -1, which timespec writes as second -2 and 0.75.
+        // A timespec has non-negative nanoseconds, so -1.25 becomes -2 + 0.75.
         let seconds = seconds.checked_sub(1).ok_or(wrong)?;
         return Ok(Some(FileTime { seconds, nanoseconds: 1_000_000_000 - nanoseconds }));
     }

@@ -3,19 +3,19 @@
 use super::HeaderError;
 use super::pax::number;
 
-/// The most segments of one file.
+/// Maximum number of segments per file.
 pub(super) const MAX_SEGMENTS: usize = 65_536;
 
 /// A part of a sparse file that has data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Segment {
-    /// Where it starts in the file.
+    /// Byte offset in the expanded file.
     pub offset: u64,
-    /// How long it is.
+    /// Length in bytes.
     pub length: u64,
 }
 
-/// What PAX records say about a sparse entry (GNU formats 0.0, 0.1 and 1.0).
+/// Sparse file metadata from PAX records (GNU formats 0.0, 0.1 and 1.0).
 #[derive(Clone, Debug, Default)]
 pub(super) struct PaxSparse {
     pub name: Option<Vec<u8>>,
@@ -35,7 +35,7 @@ impl PaxSparse {
     }
 }
 
-/// The map at the start of the data (format 1.0), fed block by block.
+/// An incremental parser for the sparse map that precedes the data in format 1.0.
 #[derive(Debug, Default)]
 pub(super) struct MapText {
     count: Option<usize>,

@@ -1,4 +1,4 @@
-//! What is stated about an image: how long it is kept, and how archives have it. Needs root, because layers keep their owners.
+//! Tests the retention and export of attestations. Requires root to preserve file ownership in layers.
 
 use crate::support;
 use std::io::{Cursor, Read};
@@ -11,13 +11,13 @@ use serde_json::{Value, json};
 
 const PROVENANCE: &str = "https://slsa.dev/provenance/v1";
 
-/// What a build states that ended at this second.
+/// Returns the provenance of a build that finished at `second`.
 fn said(text: &str, second: u32, are_asked: bool) -> Statements {
     let predicate = json!({"buildDefinition": text, "runDetails": {"metadata": {"finishedOn": second}}});
     Statements { all: vec![Statement { kind: PROVENANCE.to_owned(), predicate }], are_asked }
 }
 
-/// An image without statements, and the way to record it once more.
+/// Creates an image without attestations, and returns a closure that records it again with some.
 fn built(store: &Arc<Store>) -> (ImageId, impl Fn(&Arc<Store>, &Statements) + use<>) {
     let id = image(store, vec![Archive::new().file("f", b"1").done()], Some("app:1"));
     let image = store.image(&id).expect("the image");
@@ -28,7 +28,7 @@ fn built(store: &Arc<Store>) -> (ImageId, impl Fn(&Arc<Store>, &Statements) + us
     (id, put)
 }
 
-/// Follows the archive's index to the statements about an image. Gives them, and the digest of the image's manifest.
+/// Saves an image and returns the attestations in the archive and the image's manifest digest.
 fn archived(store: &Arc<Store>, name: &str) -> (Vec<Value>, String) {
     let mut archive = Vec::new();
     store.save(&[name.to_owned()], &mut archive).expect("saved");

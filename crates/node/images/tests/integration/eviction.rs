@@ -1,4 +1,4 @@
-//! Eviction against work that goes on meanwhile. Needs root, because layers have owners.
+//! Tests eviction during concurrent operations. Requires root to preserve file ownership in layers.
 
 use crate::support::{Archive, image, store};
 use gantry_images::Store;
@@ -10,7 +10,7 @@ fn tar(name: &str) -> Vec<u8> {
     Archive::new().file(name, name.as_bytes()).done()
 }
 
-/// All images, as a collector sees them now.
+/// Returns every current image as an eviction victim.
 fn victims(store: &Store) -> Vec<Victim> {
     store.inventory().images.iter().map(|one| Victim { key: one.image.id.digest(), used: one.used }).collect()
 }

@@ -1,4 +1,4 @@
-//! Results of builds' steps: what is kept, and what a crash leaves of it. Needs root, because layers have owners.
+//! Tests build cache retention and crash recovery. Requires root to preserve file ownership in layers.
 
 use crate::support::{Archive, image, reference, scratch, store};
 use gantry_images::Store;
@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Makes a step that writes one file, above the layers of an earlier one.
+/// Records a step that writes one file on top of the step `below`.
 fn step(store: &Arc<Store>, name: &str, below: Option<&Digest>) -> Digest {
     let draft = store.draft().expect("a draft");
     std::fs::write(draft.upper().join(name), name).expect("a file");
@@ -45,14 +45,14 @@ fn a_layers_directory_has_nothing_that_its_tar_does_not_say() {
     assert_ne!(file[0].diff_id, keep("whiteout", &sh("mknod x c 0 0"))[0].diff_id);
 }
 
-/// Who dies.
+/// The kind of crash to simulate.
 #[derive(PartialEq)]
 enum Crash {
     Process,
     Machine,
 }
 
-/// What another process would find after a crash at one moment.
+/// Simulates a crash by opening a point-in-time copy of the store.
 fn after(crash: Crash, dir: &Path) -> (tempfile::TempDir, Arc<Store>) {
     let records = || {
         let database = std::fs::metadata(dir.join("catalog.redb")).expect("the catalog");
@@ -63,10 +63,10 @@ fn after(crash: Crash, dir: &Path) -> (tempfile::TempDir, Arc<Store>) {
     };
     let copy = loop {
         let (before, copy) = (records(), scratch());
-        // What is in the trash may vanish meanwhile.
+        // Files in the trash may disappear during the copy.
         let copied = Command::new("cp").arg("-a").arg(dir.join(".")).arg(copy.path()).output();
         copied.expect("cp");
-        // It is one moment only if nobody has written a record.
+        // The copy is consistent only if no record was written in the meantime.
         if records() == before {
             break copy;
         }
@@ -86,7 +86,7 @@ fn steps_and_images_survive_the_process_at_once() {
     let first = step(&store, "first", None);
     assert!(after(Crash::Process, dir.path()).1.step(&first).is_some());
     let second = step(&store, "second", Some(&first));
-    // An image takes its layers with it.
+    // An image becomes durable together with its layers.
     let layers = store.step(&second).expect("a step").layers;
     let diff_ids = layers.iter().map(|layer| layer.diff_id).collect();
     let config = ImageConfig {
@@ -100,7 +100,7 @@ fn steps_and_images_survive_the_process_at_once() {
     let (_copy, other) = after(Crash::Process, dir.path());
     assert_eq!(other.resolve("app:2").expect("the image"), id);
     assert!(other.image(&id).expect("the image").layer_dirs[0].join("second").exists());
-    // What was removed does not come back, whether the disk had it or not.
+    // A removed name must not reappear, whether or not it had been flushed.
     store.remove("app:1", false, &|_| Vec::new()).expect("removed");
     let (_copy, other) = after(Crash::Process, dir.path());
     assert!(other.resolve("app:1").is_err() && other.resolve("app:2").is_ok());
@@ -116,21 +116,21 @@ fn a_crash_of_the_machine_leaves_whole_images_or_none() {
     let new = image(&store, vec![Archive::new().file("g", b"g").done()], Some("new:1"));
     let (copy, other) = after(Crash::Machine, dir.path());
     assert!(other.image(&settled).is_ok());
-    // It may have settled by itself meanwhile. Then the image is there with its layer.
+    // A background flush may have run, in which case both the image and its layer exist.
     let is_there = other.image(&new).is_ok();
     assert_eq!(other.resolve("new:1").is_ok(), is_there);
     assert_eq!(
         std::fs::read_dir(copy.path().join("layers")).expect("layers").count(),
         1 + usize::from(is_there)
     );
-    // Nobody has to ask for it to become durable.
+    // Records become durable without an explicit flush.
     let begun = Instant::now();
     while std::fs::metadata(dir.path().join("catalog.journal")).expect("the journal").len() > 0 {
         assert!(begun.elapsed() < Duration::from_secs(30), "the disk has not got everything");
         std::thread::sleep(Duration::from_millis(5));
     }
     assert!(after(Crash::Machine, dir.path()).1.image(&new).is_ok());
-    // A container is durable with all that it needs.
+    // Creating a container makes its image and layers durable.
     let new = image(&store, vec![Archive::new().file("g", b"h").done()], None);
     store.prepare_rootfs(&"c".repeat(64), &new).expect("a root");
     let (_copy, other) = after(Crash::Machine, dir.path());
@@ -144,7 +144,7 @@ fn after_a_crash_of_the_machine_nothing_is_missing_that_something_newer_replaced
     store.flush().expect("settled");
     for round in 0..10 {
         let (old, new) = (format!("old:{round}"), format!("old:{}", round + 1));
-        // The disk is busy with something else.
+        // Keep the flusher busy with another image.
         image(&store, vec![Archive::new().file("g", &[round]).done()], None);
         store.tag(&old, &reference(&new)).expect("a second name");
         store.remove(&old, false, &|_| Vec::new()).expect("the first one removed");
@@ -167,7 +167,7 @@ fn a_forgotten_step_takes_its_layer_with_it_unless_an_image_has_it() {
     store.forget_steps(&[second]).expect("forgotten");
     assert_eq!((layers(), store.steps().len()), (1, 0));
     assert!(store.image(&image).is_ok());
-    // The same work gives the same layer, whatever there was before.
+    // Repeating a step produces the same layer, regardless of earlier state.
     assert_eq!(step(&store, "first", None), first);
     drop(store.draft().expect("a draft"));
     assert_eq!(std::fs::read_dir(dir.path().join("tmp")).expect("tmp").count(), 0);

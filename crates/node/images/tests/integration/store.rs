@@ -1,6 +1,5 @@
-//! The store's public face: images are made, named, saved, loaded and removed; root file systems; what
-//! survives the end of a process. Needs root, because layers keep their owners and whiteouts are device
-//! nodes.
+//! Tests the store's public API: creating, tagging, saving, loading and removing images, root file systems
+//! and crash recovery. Requires root for file ownership and whiteout device nodes.
 
 use std::collections::HashMap;
 use std::io::Cursor;
@@ -147,7 +146,8 @@ fn layers_that_the_reader_has_stay_out_of_the_archive() {
     empty.load(Cursor::new(again), None).expect("it is whole again");
 }
 
-/// The layout that Docker wrote before version 25: a folder for each layer, plain tars, links between equal ones.
+/// Builds an archive in the format before Docker 25: one directory per layer, uncompressed tars and links
+/// between duplicates.
 fn legacy(tar: &[u8], diff_id: &Digest) -> Vec<u8> {
     let config = json!({"architecture": "amd64", "os": "linux", "config": {"Cmd": ["x"]},
         "rootfs": {"type": "layers", "diff_ids": [diff_id, diff_id]}});
@@ -209,8 +209,8 @@ fn archives_from_before_images_had_a_list_load_as_well() {
     assert!(store.load(Cursor::new(lost), None).expect_err("no layer").to_string().contains("cc/json"));
 }
 
-/// An OCI layout with one image for each platform. `bend` may change the index, and each layer names its
-/// architecture.
+/// Builds an OCI layout with one image per architecture, whose layer names that architecture. `bend` may
+/// modify the index.
 fn layout(architectures: &[&str], bend: impl FnOnce(&mut serde_json::Value)) -> Vec<u8> {
     let mut archive = Archive::new();
     let mut entries = Vec::new();
@@ -311,7 +311,7 @@ fn bad_archives_are_refused_and_leave_nothing() {
                 .done(),
             "is missing",
         ),
-        (vec![0x1f, 0x8b, 8, 0, 1, 2, 3], "can't be read"),
+        (vec![0x1f, 0x8b, 8, 0, 1, 2, 3], "the archive is unreadable"),
     ];
     for (archive, expected) in cases {
         let text = gantry_model::error::chain(&store.load(Cursor::new(archive), None).expect_err(expected));
@@ -364,7 +364,7 @@ fn a_container_that_is_made_during_a_removal_keeps_its_image() {
     let (_dir, store) = store();
     let id = image(&store, vec![base()], Some("app:1"));
     let one = container(1);
-    // The container takes its root after everybody was asked who uses the image.
+    // The container's root file system is created after the in-use check.
     let meanwhile = |image: &ImageId| {
         store.prepare_rootfs(one.as_str(), image).expect("rootfs");
         Vec::new()
@@ -425,7 +425,7 @@ fn a_containers_layers_outlive_their_image() {
     assert!(store.content().list().expect("blobs").is_empty());
 }
 
-/// Changes an upper folder as overlayfs would.
+/// Modifies an upper directory as overlayfs would.
 fn change(upper: &Path) {
     let root = Root::open(upper).expect("root");
     root.mkdir("etc", 0o755).expect("etc");
@@ -525,7 +525,7 @@ fn a_directory_of_the_host_becomes_an_image() {
 #[test]
 fn what_a_killed_process_left_is_swept_and_lost_layers_come_back() {
     let (dir, store) = store();
-    // A packed layer has a blob.
+    // Use a compressed layer so that its blob is stored.
     let packed = zstd::encode_all(Cursor::new(base()), 1).expect("zstd");
     let id = image(&store, vec![packed], Some("app:1"));
     let chain = store.image(&id).expect("image").record.chain()[0];
@@ -540,7 +540,7 @@ fn what_a_killed_process_left_is_swept_and_lost_layers_come_back() {
     std::fs::create_dir_all(at(&orphan)).expect("orphan");
     std::fs::create_dir_all(at("trash/old/deep")).expect("trash");
     std::fs::create_dir_all(at(&format!("containers/{}/upper", container(9)))).expect("container");
-    // A layer's folder is lost too, but its blob is not.
+    // Also remove a layer's directory, but keep its blob.
     std::fs::remove_dir_all(at(&format!("layers/{}", chain.hex()))).expect("lose");
     let store = Store::open(dir.path()).expect("reopen");
     assert!(!at("tmp/half").exists() && !at("tmp/blob").exists() && !at(&orphan).exists());
@@ -553,7 +553,7 @@ fn what_a_killed_process_left_is_swept_and_lost_layers_come_back() {
         std::thread::yield_now();
     }
     drop(store);
-    // The configuration is cut short. The image is dropped, and the store opens.
+    // With a truncated config, the store still opens and drops the image.
     std::fs::write(dir.path().join("blobs/sha256").join(id.hex()), "{").expect("damage");
     let store = Store::open(dir.path()).expect("reopen");
     assert!(store.list().is_empty());

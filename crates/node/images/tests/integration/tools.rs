@@ -1,5 +1,5 @@
-//! Images and tarballs as other tools make them: the store accepts what Docker and its relatives accept.
-//! Needs root, because layers keep their owners.
+//! Tests compatibility with images and tarballs from other tools. Requires root to preserve file ownership in
+//! layers.
 
 use crate::support;
 use std::io::{Cursor, Write};
@@ -21,7 +21,7 @@ fn import(store: &Arc<Store>, tarball: Vec<u8>) -> ImageId {
     store.import(Box::new(Cursor::new(tarball)), Default::default(), "", None, None).expect("import")
 }
 
-/// Mode and owner of a file in an image's topmost layer.
+/// Returns the mode, UID and GID of a file in an image's top layer.
 fn face(store: &Store, image: &ImageId, path: &str) -> (u32, u32, u32) {
     let meta = std::fs::symlink_metadata(store.image(image).expect("image").layer_dirs[0].join(path));
     let meta = meta.expect(path);
@@ -110,7 +110,7 @@ fn tarballs_come_in_every_packing() {
         assert_eq!(tree(&found.layer_dirs[0]), [Path::new("etc"), Path::new("etc/x")]);
         let layer = &found.record.layers[0];
         assert_eq!(layer.diff_id, Digest::from_content(&plain()));
-        // Nothing is compressed before somebody wants it.
+        // Layers are compressed only on demand.
         let is_packed = ["+gzip", "+zstd"].iter().any(|end| layer.blob.media_type.ends_with(end));
         assert_eq!(is_packed, store.content().has(&layer.blob.digest), "{layer:?}");
     }
@@ -140,11 +140,11 @@ fn a_plain_tar_comes_back_byte_for_byte() {
         .pax(&[("path", "deep/".repeat(40).as_bytes())])
         .file("name", b"x")
         .done();
-    // GNU tar fills its last record with zeros. Others end anywhere.
+    // GNU tar pads its last record with zeros; other writers use arbitrary lengths.
     tarball.resize(tarball.len().next_multiple_of(10240) + 10240 + 100, 0);
     let (_dir, store) = store();
     let first = import(&store, tarball.clone());
-    // The second image finds the layer of the first.
+    // The second import reuses the first one's layer.
     let second = import(&store, tarball.clone());
     for id in [first, second] {
         let image = store.image(&id).expect("image");
@@ -191,7 +191,7 @@ fn what_other_engines_can_not_read_is_packed_anew() {
     assert_eq!(std::fs::read(dir.join("a/x")).expect("x"), b"new");
     assert_eq!(std::fs::read(dir.join("earlier")).expect("link"), b"target");
     assert_eq!(std::fs::metadata(dir.join("holes")).expect("holes").len(), 9000);
-    // An ordinary tarball stays as it is, because others know its digest.
+    // An ordinary tarball must keep its digest.
     let plain = Archive::new().dir("a").file("a/x", b"x").done();
     let id = import(&store, plain.clone());
     assert_eq!(store.image(&id).expect("image").record.layers[0].diff_id, Digest::from_content(&plain));
@@ -209,12 +209,11 @@ fn a_small_archive_of_endless_holes_is_a_bomb() {
             .import(Box::new(Cursor::new(tarball)), Default::default(), "", None, None)
             .expect_err("a bomb"),
     );
-    assert!(error.contains("times its packed size"), "{error}");
+    assert!(error.contains("times its compressed size"), "{error}");
 }
 
-/// An OCI layout whose documents express "nothing" in many ways: missing members, nulls, names in another
-/// case. It also has an index within an index, an attestation, an artifact, a repeated layer and an empty
-/// layer.
+/// Loads an OCI layout with missing fields, nulls, differently cased keys, a nested index, an attestation, an
+/// artifact, a repeated layer and an empty layer.
 #[test]
 fn odd_documents_of_a_layout_are_understood() {
     let tar = Archive::new().file("x", b"x").done();

@@ -1,4 +1,5 @@
-//! Unpacking of honest and hostile archives. Needs root: owners, device nodes, trusted attributes.
+//! Tests extracting valid and malicious archives. Requires root for ownership, device nodes and trusted
+//! xattrs.
 
 use std::io::Cursor;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -49,7 +50,7 @@ fn paths_that_lead_out_are_refused() {
 
 #[test]
 fn links_do_not_lead_out() {
-    // The link is absolute, or climbs up. A write through it lands inside, or nowhere.
+    // Writes through an absolute or `..` symlink must stay inside the root or fail.
     let through = Archive::new().symlink("out", "/..").file("out/evil", b"x");
     assert!(hostile(through).expect("inside").iter().any(|path| path.ends_with("evil")));
     let climbing = Archive::new().symlink("out", "../../..").file("out/evil", b"x");
@@ -62,10 +63,10 @@ fn links_do_not_lead_out() {
     for target in ["../secret", "/../secret", "a/../../secret"] {
         hostile(Archive::new().hardlink("link", target)).expect_err(target);
     }
-    // A hard link whose folder is a link out.
+    // A hard link whose target path goes through an escaping symlink.
     let dir = Archive::new().symlink("up", "..").hardlink("link", "up/secret");
     hostile(dir).expect_err("not inside");
-    // The path goes through a folder that has become a link meanwhile: the cached folder is no longer used.
+    // A directory is replaced by a symlink, which must invalidate the cached directory.
     let swapped =
         Archive::new().dir("d").file("d/a", b"x").symlink("d", "..").file("d/secret", b"overwritten");
     assert!(hostile(swapped).is_ok());
@@ -83,7 +84,7 @@ fn a_hard_link_to_nothing_names_both_ends() {
     let error = take(&in_dir, scratch().path()).expect_err("no target");
     let text = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
     let text: String = text.map(|error| format!("{error}: ")).collect();
-    assert!(text.contains("hard link link to usr/target"), "{text}");
+    assert!(text.contains("hard link link points to usr/target"), "{text}");
 }
 
 #[test]
@@ -208,13 +209,15 @@ fn bombs_and_broken_archives_are_refused() {
     let small = Limits { bytes: 10, ..Limits::default() };
     let large = Archive::new().file("a", b"12345").file("b", b"123456").done();
     assert!(matches!(take_within(&large, dir.path(), &small), Err(UnpackError::TooManyBytes(10))));
-    // A claim of 8 EiB is refused before the first byte is written.
+    // A declared size of 8 EiB is rejected before anything is written.
     let claim = Archive::new().file_with("huge", b"", |header| {
         header.as_mut_bytes()[124..136].copy_from_slice(b"\x80\0\0\0\x7f\xff\xff\xff\xff\xff\xff\xff");
     });
     assert!(matches!(take(&claim.done(), dir.path()), Err(UnpackError::TooManyBytes(_))));
     let side = Archive::new().pax(&[("comment", &vec![b'x'; 2 * 1024 * 1024])]).file("a", b"");
-    assert!(take(&side.done(), dir.path()).expect_err("side record").to_string().contains("side record"));
+    assert!(
+        take(&side.done(), dir.path()).expect_err("extended header").to_string().contains("extended header")
+    );
     let good = Archive::new().file("a", &[7; 5000]).done();
     for cut in [100, 512, 1000, 4000] {
         let result = take(&good[..cut], dir.path());
@@ -259,7 +262,7 @@ fn sparse_files_get_holes() {
         std::fs::read(dir.path().join("second")).expect("second"),
         b"ab\0\0\0\0\0\0\0\0cde\0\0\0\0\0\0\0"
     );
-    // Maps that lie: segments beyond the end, in the wrong order, or longer than the data.
+    // Invalid maps: segments beyond the end, out of order, or longer than the data.
     for map in [&b"0,2,30,3"[..], b"10,3,0,2", b"0,2,10,4", b"0,18446744073709551615,1,1"] {
         let records: [(&str, &[u8]); 2] = [("GNU.sparse.map", map), ("GNU.sparse.size", b"20")];
         take(&Archive::new().pax(&records).file("p", b"abcde").done(), dir.path()).expect_err("lying map");
@@ -283,7 +286,7 @@ fn long_and_foreign_names_arrive_whole() {
     assert!(dir.path().join(std::ffi::OsStr::from_bytes(name)).exists());
 }
 
-/// A pseudo-random number; every run gives the same sequence.
+/// Returns the next number of a deterministic pseudorandom sequence.
 fn next(state: &mut u64) -> usize {
     *state ^= *state << 13;
     *state ^= *state >> 7;
@@ -324,7 +327,7 @@ fn damaged_archives_never_panic_nor_reach_outside() {
         if round % 2 == 0 {
             repair_checksums(&mut damaged);
         }
-        // The archive may be accepted or refused. It must never write outside.
+        // Whether or not extraction succeeds, it must never write outside the root.
         let _ = take_within(&damaged, &root, &limits);
         assert_eq!(std::fs::read(dir.path().join("secret")).expect("secret"), b"secret");
         assert_eq!(std::fs::metadata(dir.path().join("secret")).expect("secret").nlink(), 1);
@@ -333,7 +336,7 @@ fn damaged_archives_never_panic_nor_reach_outside() {
     }
 }
 
-/// Makes damaged headers acceptable again, so that the damage passes the first check.
+/// Recomputes header checksums so that corrupted headers pass the checksum test.
 fn repair_checksums(archive: &mut [u8]) {
     for block in archive.chunks_exact_mut(512).filter(|block| &block[257..262] == b"ustar") {
         block[148..156].fill(b' ');

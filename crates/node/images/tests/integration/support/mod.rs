@@ -1,4 +1,4 @@
-//! Archives, honest and hostile, and folders that remove themselves.
+//! Test helpers for valid and malicious archives and temporary directories.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -50,7 +50,7 @@ impl Archive {
         header.set_mtime(1_600_000_000);
         header.set_uid(0);
         header.set_gid(0);
-        // `set_path` would refuse the paths of a hostile archive.
+        // `set_path` would reject malicious paths.
         let bytes = header.as_mut_bytes();
         bytes[..path.len()].copy_from_slice(path.as_bytes());
         bytes[157..157 + link.len()].copy_from_slice(link.as_bytes());
@@ -106,7 +106,7 @@ pub fn layer(tar: Vec<u8>) -> LayerSource {
     LayerSource::Tar(Box::new(std::io::Cursor::new(tar)))
 }
 
-/// An image of these layers, lowest first.
+/// Creates an image from layer tars, base layer first.
 pub fn image(store: &Arc<Store>, tars: Vec<Vec<u8>>, name: Option<&str>) -> ImageId {
     let mut tars = tars.into_iter();
     let mut image = NewImage::single_layer(
@@ -122,7 +122,7 @@ pub fn image(store: &Arc<Store>, tars: Vec<Vec<u8>>, name: Option<&str>) -> Imag
     store.create(image).expect("image")
 }
 
-/// Everything beneath a folder, as paths relative to it.
+/// Lists all paths under `dir`, relative to it.
 pub fn tree(dir: &Path) -> Vec<PathBuf> {
     let root = gantry_linux::root::Root::open(dir).expect("root");
     gantry_images::pack::walk(&root).expect("walk").into_iter().map(|found| found.path).collect()
