@@ -1,16 +1,31 @@
-//! The injector: a process that holds one fault on one container or node (docs/game-day.md).
+//! The fault injector: a process that applies one fault to one container or node (docs/game-day.md).
 //!
-//! It reads an [`InjectRequest`] from its standard input, and answers with [`Reply`]s, a line each. Further orders renew its lease and change its
-//! peers. It lets go when its time or its lease is over, when the container ends, when it gets a signal, and when its input
-//! ends, which is how it learns that the daemon has died.
+//! The injector reads an [`InjectRequest`] from stdin and writes each [`Reply`] to stdout as a line of JSON.
+//! Subsequent requests renew its lease and update its peers. It reverts the fault when the duration or lease
+//! expires, the container exits, a signal arrives, or stdin is closed (which is how it detects a daemon
+//! crash).
 //!
-//! | module | effects | what the kernel does if the injector is killed |
-//! |---|---|---|
-//! | `packets` | latency, loss, duplicates, reordering, bandwidth, cuts, DNS | it removes the rules and the queue |
-//! | `netem` | latency, where the kernel has that | nothing: an order to undo is needed |
-//! | `processes` | pause, full disk, clock | it lets them run on; a wrong clock ends with the round, or with an order to undo |
-//! | `pressure` | processors, memory | it frees them |
-//! | `throttle` | slow disk | nothing: an order to undo is needed |
+//! # Modules
+//!
+//! Each entry lists the module's effects and what happens to them if the injector is killed.
+//!
+//! - `packets`: latency, loss, duplication, reordering, bandwidth limits, partitions and DNS faults. The
+//!   kernel removes the rules and the queue.
+//! - `netem`: latency, on kernels with netem. It persists until an undo request.
+//! - `processes`: pause, full disk and clock skew. The kernel resumes the processes. Clock skew persists
+//!   until the end of the round or an undo request.
+//! - `pressure`: CPU and memory pressure. The kernel frees the resources.
+//! - `throttle`: slow disk. It persists until an undo request.
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_injector::Reply;
+//!
+//! let reply: Reply = serde_json::from_str(&serde_json::to_string(&Reply::Sent)?)?;
+//! assert!(matches!(reply, Reply::Sent));
+//! # Ok::<(), serde_json::Error>(())
+//! ```
 
 mod netem;
 mod packets;
@@ -33,17 +48,17 @@ use std::process::ExitCode;
 use std::time::Instant;
 use watch::Watch;
 
-/// Why a fault can't be held.
+/// An error that prevents a fault from being applied, maintained or reverted.
 #[derive(Debug, thiserror::Error)]
 enum Error {
-    /// A step has failed.
-    #[error("{operation}")]
+    /// A system operation failed.
+    #[error("failed to {operation}")]
     Step {
         operation: String,
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// This container or this machine can't have it.
+    /// The container or host does not support the fault.
     #[error("{0}")]
     Unsuitable(&'static str),
 }
@@ -56,33 +71,33 @@ fn failed<E: std::error::Error + Send + Sync + 'static>(
     move |source| Error::Step { operation: operation.into(), source: Box::new(source) }
 }
 
-/// An effect that lasts.
+/// A fault that stays in effect until it is released.
 trait ActiveFault {
-    /// By what means, for the record.
+    /// Returns the name of the injection mechanism, for the fault history.
     fn mechanism(&self) -> &'static str;
 
-    /// A descriptor that is readable when there is work.
+    /// Returns a file descriptor that becomes readable when work is pending.
     fn poll_fd(&self) -> Option<BorrowedFd<'_>> {
         None
     }
 
-    /// Does what is to do, without waiting. Returns when it has to be called again at the latest.
+    /// Performs pending work without blocking and returns the deadline for the next call.
     fn work(&mut self) -> Result<Option<Instant>> {
         Ok(None)
     }
 
-    /// Takes other peers.
+    /// Replaces the set of peers whose traffic is affected.
     fn set_peers(&mut self, _peers: Option<&[Subnet]>) -> Result<()> {
         Ok(())
     }
 
-    /// Ends the effect. The process ends right afterwards.
+    /// Reverts the fault. The process exits immediately afterwards.
     fn release(&mut self) -> Result<()> {
         Ok(())
     }
 }
 
-/// `gantry injector`.
+/// Runs the `gantry injector` subcommand.
 pub fn main() -> ExitCode {
     let word = run().unwrap_or_else(|error| Reply::Failed(gantry_model::error::chain(&error)));
     send_reply(&word);
@@ -90,13 +105,13 @@ pub fn main() -> ExitCode {
 }
 
 fn send_reply(word: &Reply) {
-    // If the daemon is gone, the input ends, too.
+    // Write errors can be ignored: if the daemon has died, stdin is closed too.
     let _ = writeln!(std::io::stdout(), "{}", serde_json::to_string(word).unwrap_or_default());
 }
 
 fn run() -> Result<Reply> {
     let (mut watch, order) = Watch::begin()?;
-    let policy = Policy::from_settings(&order.settings).map_err(failed("read the fault"))?;
+    let policy = Policy::from_settings(&order.settings).map_err(failed("parse the fault settings"))?;
     if let Some(container) = &order.container {
         let Some(pidfd) = container.process.open() else {
             return Ok(Reply::Ended(watch::CONTAINER_GONE.to_owned()));
@@ -118,7 +133,7 @@ fn run() -> Result<Reply> {
         watch.until_end(&mut *hold)
     });
     let released = hold.release();
-    // What was changed in a container has gone with it.
+    // The changes disappeared with the container, so errors no longer matter.
     if watch.has_gone() {
         return Ok(Reply::Ended(watch::CONTAINER_GONE.to_owned()));
     }
@@ -148,13 +163,16 @@ fn begin(policy: &Policy, order: &InjectRequest) -> Result<Box<dyn ActiveFault>>
             {
                 return Ok(Box::new(netem));
             }
-            network.iter().try_for_each(NetNs::enter).map_err(failed("enter the container's network"))?;
+            network
+                .iter()
+                .try_for_each(NetNs::enter)
+                .map_err(failed("enter the container's network namespace"))?;
             Box::new(packets::DelayLine::begin(policy, order.peers.as_deref())?)
         }
     })
 }
 
-/// Removes what an injector may have left that was killed.
+/// Cleans up after an injector that was killed.
 fn undo(effect: &Effect, order: &InjectRequest) -> Result<()> {
     match effect {
         Effect::Latency { .. } => {
@@ -169,7 +187,7 @@ fn undo(effect: &Effect, order: &InjectRequest) -> Result<()> {
 }
 
 impl Process {
-    /// `None` if it has ended.
+    /// Opens a pidfd, or returns `None` if the process has exited.
     fn open(self) -> Option<OwnedFd> {
         process::pidfd(self.pid).ok().filter(|_| process::start_time(self.pid) == Some(self.start_time))
     }
@@ -188,27 +206,27 @@ impl InjectRequest {
         self.container
             .as_ref()
             .map(|container| container.process.pid)
-            .ok_or(Error::Unsuitable("it needs a container"))
+            .ok_or(Error::Unsuitable("this fault requires a container"))
     }
 
     fn cgroup(&self) -> Result<Cgroup> {
         let path = self.container.as_ref().and_then(|container| container.cgroup.as_deref());
         let path = path.ok_or(Error::Unsuitable(
-            "it needs cgroups, and none are delegated to the user of this engine",
+            "this fault requires cgroups, but none are delegated to the user running the daemon",
         ))?;
         let found = Hierarchies::detect().and_then(|hierarchies| Cgroup::at(&hierarchies, path));
         found.map_err(failed(format!("find cgroup {path}")))
     }
 
-    /// The container's network namespace; `None` for a node.
+    /// Opens the container's network namespace, or returns `None` if the target is a node.
     fn network(&self) -> Result<Option<NetNs>> {
         let Some(container) = &self.container else { return Ok(None) };
-        let operation = "open the container's network";
+        let operation = "open the container's network namespace";
         let network = NetNs::of_process(container.process.pid.cast_unsigned()).map_err(failed(operation))?;
         let own = NetNs::current().and_then(|own| own.identity()).map_err(failed(operation))?;
         if network.identity().map_err(failed(operation))? == own {
             return Err(Error::Unsuitable(
-                "the container has the node's network, so the whole node would be hit",
+                "the container uses the host network, so the fault would affect the whole node",
             ));
         }
         Ok(Some(network))

@@ -1,4 +1,5 @@
-//! Latency by the kernel's netem. It sits on the node's end of each veth pair, where the container's packets arrive from.
+//! Latency injection with netem. The qdisc is attached to the host end of each veth pair, so it delays the
+//! container's incoming packets.
 
 use crate::packets::MAX_QUEUED_PACKETS;
 use crate::{ActiveFault, Result, failed};
@@ -7,7 +8,7 @@ use gantry_linux::netlink::{self, Socket};
 use gantry_linux::netns::NetNs;
 use gantry_model::fault::{Effect, Policy};
 
-/// Links with netem.
+/// The netem qdiscs on a container's veth pairs.
 pub struct Netem {
     socket: Socket,
     links: Vec<u32>,
@@ -15,7 +16,8 @@ pub struct Netem {
 }
 
 impl Netem {
-    /// `None` if netem can't do it: the kernel has none, only some packets are meant, a link is no veth or has a discipline already.
+    /// Adds the qdiscs. Returns `None` if netem cannot be used: the kernel lacks it, the fault targets only
+    /// some packets, or a link is not a veth or already has a qdisc.
     pub fn begin(network: &NetNs, policy: &Policy, handle: u16) -> Option<Self> {
         let Effect::Latency { delay, jitter } = policy.effect else { return None };
         if policy.peer.is_some() || !policy.ports.is_empty() {
@@ -25,14 +27,14 @@ impl Netem {
         let netem = Qdisc::Netem { delay, jitter, limit: MAX_QUEUED_PACKETS };
         let add = |link: &u32| this.socket.request(netem.add(*link, Handle::ROOT, this.handle)).is_ok();
         if this.links.is_empty() || !this.links.iter().all(add) {
-            // Those that were added go again.
+            // Roll back the qdiscs that were already added.
             this.release().ok()?;
             return None;
         }
         Some(this)
     }
 
-    /// Finds the node's ends of all links of a container. It has none unless each link has one.
+    /// Finds the host ends of the container's links. The list is empty unless every link has one.
     fn find(network: &NetNs, handle: u16) -> Result<Self> {
         let operation = "list the container's links";
         let inner = network
@@ -59,13 +61,13 @@ impl ActiveFault for Netem {
     }
 
     fn release(&mut self) -> Result<()> {
-        // The kernel refuses only where the link or this discipline is not there.
+        // Individual deletions fail only if the link or qdisc is already gone.
         let all = self.links.iter().map(|link| qdisc::delete(*link, Handle::ROOT, self.handle)).collect();
         self.socket.batch(all).map(drop).map_err(failed("remove netem"))
     }
 }
 
-/// Removes the disciplines with this handle.
+/// Removes the qdiscs identified by `handle`.
 pub fn undo(network: &NetNs, handle: u16) -> Result<()> {
     Netem::find(network, handle)?.release()
 }

@@ -1,9 +1,12 @@
-//! The delay line: netfilter hands packets to a queue, and the injector decides when each goes on, if at all.
+//! Packet faults. Netfilter diverts packets to a queue, and the injector decides whether and when to release
+//! each one.
 //!
-//! The packets stay in the kernel. Rules and queues belong to this process's sockets, so they end with it.
+//! The packets stay in the kernel. The rules and queues are owned by this process's sockets, so they are
+//! removed when it exits.
 //!
-//! Latency acts on packets that arrive. One that leaves still counts against its socket's buffer while it waits, so a long delay would slow
-//! its sender down. For a limit of bandwidth that is just right.
+//! Latency is applied to incoming packets. A queued outgoing packet still counts against its socket's send
+//! buffer, so a long delay would throttle the sender. That backpressure is only desirable for bandwidth
+//! limits.
 
 mod decision;
 mod dns;
@@ -23,29 +26,29 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
-/// So many packets may wait in one direction. More are dropped.
+/// Maximum number of queued packets per direction. Excess packets are dropped.
 pub const MAX_QUEUED_PACKETS: u32 = 100_000;
-/// After so many new packets, those that are due have their turn.
+/// Maximum number of new packets to read before releasing those that are due.
 const BATCH: usize = 64;
 
-/// The packets of one container or node.
+/// The packet queues and rules for one container or node.
 pub struct DelayLine {
     rules: Rules,
     ways: Vec<PacketQueue>,
-    /// Readable when one of the queues is.
+    /// An epoll instance that is readable when any queue is.
     any: OwnedFd,
 }
 
-/// The packets of one direction.
+/// The queue for one direction of traffic.
 struct PacketQueue {
     queue: Queue,
     decider: Decider,
-    /// By the time at which they go on, and by their numbers.
+    /// Pending verdicts, keyed by release time and packet ID.
     waiting: BTreeMap<(Instant, u32), Verdict>,
 }
 
 impl DelayLine {
-    /// Begins in the calling thread's network namespace.
+    /// Starts the fault in the calling thread's network namespace.
     pub fn begin(policy: &Policy, peers: Option<&[Subnet]>) -> Result<Self> {
         let hooks: &[Hook] = match (&policy.effect, policy.effect.direction()) {
             (Effect::NodeDown, _) | (_, Some(Direction::Both)) => &[Hook::Input, Hook::Postrouting],
@@ -54,7 +57,7 @@ impl DelayLine {
         };
         let copied =
             if matches!(policy.effect, Effect::Duplicate(_) | Effect::Dns { .. }) { u16::MAX } else { 1 };
-        let operation = "open a queue of netfilter (the kernel needs nfnetlink_queue)";
+        let operation = "open a netfilter queue (requires kernel support for nfnetlink_queue)";
         let any = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(failed(operation))?;
         let mut ways = Vec::new();
         for _ in hooks {
@@ -67,7 +70,8 @@ impl DelayLine {
                 waiting: BTreeMap::new(),
             });
         }
-        // A busy node must not add to the delay. Without the right to do this, it is only less exact.
+        // Raise the priority so that load on the node does not add latency. Without permission to do so,
+        // timing is merely less precise.
         let _ = rustix::process::setpriority_process(None, -15);
         let queues = hooks.iter().zip(&ways).map(|(hook, way)| (*hook, way.queue.number())).collect();
         Ok(Self { rules: Rules::begin(policy, queues, peers)?, ways, any })
@@ -76,7 +80,7 @@ impl DelayLine {
 
 impl ActiveFault for DelayLine {
     fn mechanism(&self) -> &'static str {
-        "a queue of netfilter"
+        "a netfilter queue"
     }
 
     fn poll_fd(&self) -> Option<BorrowedFd<'_>> {
@@ -95,7 +99,7 @@ impl ActiveFault for DelayLine {
         self.rules.set_peers(peers)
     }
 
-    /// Packets that wait go on at once. The end of the process would drop them.
+    /// Releases all queued packets, which would otherwise be dropped when the process exits.
     fn release(&mut self) -> Result<()> {
         self.rules.clear()?;
         for way in &mut self.ways {
@@ -119,7 +123,7 @@ impl PacketQueue {
                 Decision::At(time, verdict) => drop(self.waiting.insert((time, packet.id), verdict)),
                 Decision::Twice => {
                     self.decide(packet.id, &Verdict::Accept)?;
-                    // A copy that can't be sent is one that the network has lost.
+                    // A duplicate that cannot be sent counts as ordinary packet loss.
                     let _ = repeat(&packet.bytes);
                 }
             }
@@ -127,7 +131,7 @@ impl PacketQueue {
         Ok(())
     }
 
-    /// Lets the packets go on that are due by then, or all.
+    /// Releases the packets that are due by `until`, or all packets if it is `None`.
     fn pass(&mut self, until: Option<Instant>) -> Result<()> {
         while let Some(first) =
             self.waiting.first_entry().filter(|first| until.is_none_or(|until| first.key().0 <= until))
@@ -139,17 +143,17 @@ impl PacketQueue {
     }
 
     fn decide(&mut self, id: u32, verdict: &Verdict) -> Result<()> {
-        self.queue.decide(id, verdict).map_err(failed("give a packet its verdict"))
+        self.queue.decide(id, verdict).map_err(failed("set a packet's verdict"))
     }
 }
 
-/// Lets an IP packet arrive once more, through the loopback link, which the rules leave alone.
+/// Delivers a duplicate of an IP packet through the loopback interface, which the rules exempt.
 fn repeat(packet: &[u8]) -> Option<()> {
     let (family, to) = match packet.first()? >> 4 {
         4 => (AddressFamily::INET, IpAddr::from(*packet.get(16..)?.first_chunk::<4>()?)),
         _ => (AddressFamily::INET6, IpAddr::from(*packet.get(24..)?.first_chunk::<16>()?)),
     };
-    // A copy of a packet for many would leave again.
+    // A duplicate of a multicast packet would be sent back out to the network.
     if to.is_multicast() {
         return None;
     }

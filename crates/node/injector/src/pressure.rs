@@ -1,4 +1,5 @@
-//! Pressure on processors and memory. The injector joins the container's cgroup, so what it takes is missing there.
+//! CPU and memory pressure. The injector joins the container's cgroup, so its usage counts against the
+//! container's limits.
 
 use crate::{ActiveFault, Error, InjectRequest, Result, failed};
 use gantry_linux::cgroup::V1_UNLIMITED;
@@ -6,14 +7,14 @@ use gantry_model::fault::Pressure;
 use std::hint::black_box;
 use std::thread;
 
-/// Memory is taken in pieces of this size.
+/// Size of each allocation, in bytes.
 const CHUNK_SIZE: u64 = 1 << 20;
 
-/// Threads that run until the process ends.
+/// Load-generating threads that run until the process exits.
 pub struct Load;
 
 impl Load {
-    /// Keeps threads busy.
+    /// Spawns `threads` busy-looping threads.
     pub fn cpu(order: &InjectRequest, threads: u64) -> Result<Self> {
         join(order)?;
         let spin = || {
@@ -24,7 +25,7 @@ impl Load {
         (0..threads).try_for_each(|_| spawn(spin)).map(|()| Self)
     }
 
-    /// Takes memory and keeps it.
+    /// Allocates memory and holds it until the process exits.
     pub fn memory(order: &InjectRequest, amount: Pressure) -> Result<Self> {
         let bytes = match amount {
             Pressure::Bytes(bytes) => bytes,
@@ -32,19 +33,18 @@ impl Load {
                 let memory = order.cgroup()?.stats().memory;
                 if memory.limit == 0 || memory.limit >= V1_UNLIMITED {
                     return Err(Error::Unsuitable(
-                        "the container has no limit of memory: give a size, not a percentage",
+                        "the container has no memory limit: specify a size instead of a percentage",
                     ));
                 }
-                // The kernel drops the cache of files first.
+                // Exclude inactive page cache, which the kernel reclaims first.
                 let cache =
                     ["total_inactive_file", "inactive_file"].iter().find_map(|key| memory.detail.get(*key));
                 let used = memory.usage.saturating_sub(cache.copied().unwrap_or(0));
                 ((memory.limit as f64 * share) as u64).saturating_sub(used)
             }
         };
-        // If memory runs out, this process goes before any other.
-        std::fs::write("/proc/self/oom_score_adj", "1000")
-            .map_err(failed("offer this process to the OOM killer"))?;
+        // Make this process the OOM killer's first choice.
+        std::fs::write("/proc/self/oom_score_adj", "1000").map_err(failed("set the injector's OOM score"))?;
         join(order)?;
         spawn(move || {
             let taken: Vec<Vec<u8>> =
@@ -60,7 +60,7 @@ impl Load {
 
 impl ActiveFault for Load {
     fn mechanism(&self) -> &'static str {
-        "a process beside the others"
+        "a load-generating process"
     }
 }
 

@@ -1,5 +1,5 @@
-//! Effects on all processes of a container, which the injector traces for that. Their children are traced from their birth.
-//! A process that comes from outside, as that of an exec does, is found a moment later.
+//! Faults that use ptrace to affect every process in a container. Child processes are traced automatically.
+//! Processes that join from outside, such as execs, are picked up by a periodic scan.
 
 mod clock;
 mod full_disk;
@@ -16,45 +16,46 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-/// How often the cgroup is searched for new processes.
+/// Interval between scans of the cgroup for new processes.
 const SCAN_INTERVAL: Duration = Duration::from_millis(20);
-/// After so many stops, the injector looks whether it has to end.
+/// Maximum number of ptrace stops to handle before checking whether the injector should exit.
 const BATCH: usize = 256;
-/// How long the end of an effect may take.
+/// Timeout for reverting an effect.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What a tracer does to its processes.
+/// An effect that a tracer applies to its tracees.
 pub trait TraceEffect {
-    /// By what means, for the record.
+    /// Name of the injection mechanism, for the fault history.
     const MECHANISM: &'static str;
 
-    /// Takes a process whose threads were interrupted. Returns `false` if that has to be tried again.
+    /// Applies the effect to a process whose threads have been interrupted. Returns `false` if the call must
+    /// be retried.
     fn adopt(&mut self, _pid: i32) -> Result<bool> {
         Ok(true)
     }
 
-    /// Takes a thread that has stopped. Returns how far it runs on, if it does.
+    /// Handles a ptrace stop. Returns how to resume the thread, or `None` to leave it stopped.
     fn stopped(&mut self, thread: i32, stop: Stop) -> Option<ResumeUntil>;
 
-    /// From now on, `adopt` takes the effect back. Returns whether a thread has yet to be seen to.
+    /// Makes subsequent `adopt` calls revert the effect. Returns whether any thread still needs handling.
     fn wind_down(&mut self) -> bool {
         false
     }
 }
 
-/// Holds all threads.
+/// An effect that keeps all threads stopped.
 pub struct Pause;
 
 impl TraceEffect for Pause {
     const MECHANISM: &'static str = "ptrace";
 
     fn stopped(&mut self, thread: i32, stop: Stop) -> Option<ResumeUntil> {
-        // A signal that was on its way would be lost. The thread stops again before its handler runs.
+        // Resume so that the pending signal is not lost. The thread stops again before its handler runs.
         (matches!(stop, Stop::Signal(_)) && trace::interrupt(thread).is_ok()).then_some(ResumeUntil::Event)
     }
 }
 
-/// The processes of a cgroup, traced.
+/// A tracer for all processes in a cgroup.
 pub struct Tracer<T> {
     cgroup: Cgroup,
     effect: T,
@@ -63,23 +64,23 @@ pub struct Tracer<T> {
 }
 
 impl<T: TraceEffect> Tracer<T> {
-    /// Traces nothing yet.
+    /// Creates a tracer without attaching to any process.
     pub fn new(cgroup: Cgroup, effect: T) -> Self {
         Self { cgroup, effect, adopted: BTreeSet::new(), next_search: Instant::now() }
     }
 
-    /// Traces all processes.
+    /// Attaches to all processes in the cgroup.
     pub fn begin(cgroup: Cgroup, touch: T) -> Result<Self> {
         let mut this = Self::new(cgroup, touch);
         if let Err(error) = this.search() {
-            // The first error says more than a second one.
+            // Report the original error rather than a cleanup failure.
             let _ = this.release();
             return Err(error);
         }
         Ok(this)
     }
 
-    /// Adopts the processes that are new, and goes on after an error. Returns whether there was none to adopt.
+    /// Adopts new processes, continuing past errors. Returns `true` if there were no new processes.
     fn search(&mut self) -> Result<bool> {
         let listed: BTreeSet<i32> = self.cgroup.processes().into_iter().collect();
         self.adopted.retain(|pid| listed.contains(pid));
@@ -97,7 +98,7 @@ impl<T: TraceEffect> Tracer<T> {
         outcome
     }
 
-    /// Serves threads that have stopped. Returns whether more may wait.
+    /// Handles a batch of stopped threads. Returns whether more may be pending.
     fn serve(&mut self) -> bool {
         for _ in 0..BATCH {
             let Some((thread, stop)) = trace::next() else { return false };
@@ -105,10 +106,11 @@ impl<T: TraceEffect> Tracer<T> {
                 && trace::has_faulted(thread)
                 && !catches(thread, signal)
             {
-                // While it is traced, the first process of a container would not die of that, but try again for ever.
+                // While traced, a container's init process would survive the signal and retry the faulting
+                // instruction forever.
                 let _ = trace::detach(thread, signal);
             } else if let Some(until) = self.effect.stopped(thread, stop) {
-                // It may have been killed meanwhile.
+                // The thread may have been killed in the meantime.
                 let _ = trace::resume(thread, stop, until);
             }
         }
@@ -123,7 +125,8 @@ impl<T: TraceEffect> ActiveFault for Tracer<T> {
 
     fn work(&mut self) -> Result<Option<Instant>> {
         if Instant::now() >= self.next_search {
-            // A container can't end the effect by making one process that can't have it.
+            // Ignore errors, or a container could end the fault by spawning one process that it cannot be
+            // applied to.
             let _ = self.search();
         }
         Ok(Some(if self.serve() { Instant::now() } else { self.next_search }))
@@ -134,7 +137,7 @@ impl<T: TraceEffect> ActiveFault for Tracer<T> {
         while self.effect.wind_down() && Instant::now() < deadline {
             self.serve();
         }
-        // No thread runs on any more, so the search comes to an end. The end of this process frees them all.
+        // Threads are no longer resumed, so the scan terminates. They all resume when this process exits.
         self.adopted.clear();
         let mut outcome = Ok(());
         while Instant::now() < deadline {
@@ -148,19 +151,19 @@ impl<T: TraceEffect> ActiveFault for Tracer<T> {
     }
 }
 
-/// The threads of a process; none if it has ended.
+/// Returns the thread IDs of a process, or an empty list if it has exited.
 fn threads(pid: i32) -> Vec<i32> {
     let listed = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     listed.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
-/// The letter of a thread's state (proc_pid_stat(5)); `None` if it is gone.
+/// Returns a thread's state code (proc_pid_stat(5)), or `None` if the thread no longer exists.
 fn state(thread: i32) -> Option<char> {
     let stat = fs::read_to_string(format!("/proc/{thread}/stat")).ok()?;
     stat.rsplit_once(") ")?.1.chars().next()
 }
 
-/// Whether a thread has a handler for a signal.
+/// Returns whether the thread has a handler for `signal`.
 fn catches(thread: i32, signal: i32) -> bool {
     let status = fs::read(format!("/proc/{thread}/status")).unwrap_or_default();
     let status = String::from_utf8_lossy(&status);
@@ -169,9 +172,10 @@ fn catches(thread: i32, signal: i32) -> bool {
     mask.is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
 }
 
-/// Traces and interrupts all threads of a process, also those that it makes meanwhile.
+/// Seizes and interrupts all threads of a process, including any created concurrently.
 fn seize(pid: i32) -> Result<()> {
-    // An exec waits until the other threads are reaped, and no thread can be seized until the exec is done.
+    // Reap in the background to avoid a deadlock: execve waits for the other threads to be reaped, and no
+    // thread can be seized until execve completes.
     let (seizing, is_done) = mpsc::channel::<()>();
     let reap = move || {
         while is_done.recv_timeout(SCAN_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
@@ -195,12 +199,12 @@ fn seize_threads(pid: i32) -> Result<()> {
         }
         for thread in new {
             let seized = trace::seize(thread);
-            // One that is traced from its birth can't be seized again, but it can be interrupted.
+            // An automatically attached thread cannot be seized again, but it can be interrupted.
             if let (Err(_), Err(error)) = (trace::interrupt(thread), seized)
                 && Errno::from_io_error(&error) != Some(Errno::SRCH)
                 && state(thread).is_some_and(|state| !"ZX".contains(state))
             {
-                return Err(failed(format!("trace process {pid}, which may have a debugger"))(error));
+                return Err(failed(format!("trace process {pid} (a debugger may be attached)"))(error));
             }
         }
     }

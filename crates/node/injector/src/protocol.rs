@@ -1,21 +1,21 @@
-//! What the daemon and an injector tell each other, as lines of JSON.
+//! The newline-delimited JSON protocol between the daemon and an injector.
 
 use gantry_model::fault::Settings;
 use gantry_model::subnet::Subnet;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A process, whose pid may be another's later.
+/// A process identity that is safe against PID reuse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Process {
-    /// Its id.
+    /// The process ID.
     pub pid: i32,
-    /// When it began, in ticks since the boot.
+    /// The start time, in clock ticks since boot.
     pub start_time: u64,
 }
 
 impl Process {
-    /// The process that has this id now.
+    /// Looks up the process that currently has `pid`.
     pub fn with_pid(pid: i32) -> Option<Self> {
         gantry_linux::process::start_time(pid).map(|start_time| Self { pid, start_time })
     }
@@ -24,43 +24,43 @@ impl Process {
 /// A running container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Container {
-    /// Its first process.
+    /// The container's init process.
     pub process: Process,
-    /// The path of its cgroup, if it has one.
+    /// The container's cgroup path, if it has a cgroup.
     pub cgroup: Option<String>,
 }
 
-/// What an injector is to do. Of later orders, only the peers and the lease count.
+/// A request to inject a fault. After the first request, only `peers` and `lease` are used.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct InjectRequest {
-    /// The fault.
+    /// The settings that define the fault.
     pub settings: Settings,
-    /// The victim; `None`: the node.
+    /// The target container, or `None` to target the node.
     pub container: Option<Container>,
-    /// The addresses at the other end; `None`: anybody.
+    /// The remote addresses whose traffic is affected, or `None` for all.
     pub peers: Option<Vec<Subnet>>,
-    /// Processes to kill once the effect holds.
+    /// Processes to kill once the fault is active.
     pub tasks: Vec<Process>,
-    /// For how long it holds.
+    /// Duration of the fault.
     pub lasts: Duration,
-    /// It ends earlier if no further order comes within this time.
+    /// Maximum time to wait for the next request before ending the fault early.
     pub lease: Option<Duration>,
-    /// A number by which its queueing discipline is told from others.
+    /// The handle that identifies this fault's qdisc.
     pub handle: u16,
-    /// Whether to remove what an injector with the same order may have left.
+    /// Whether to clean up after a previous injector that ran the same request, instead of injecting.
     pub undo: bool,
 }
 
-/// What an injector says.
+/// A status message from an injector.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// The effect holds, by these means.
+    /// The fault is active, using the named mechanism.
     Began(String),
-    /// The last word: a signal was sent, and nothing lasts.
+    /// Final reply: a signal was sent, and there is nothing to revert.
     Sent,
-    /// The last word: the effect has ended, for this reason.
+    /// Final reply: the fault ended for the given reason.
     Ended(String),
-    /// The last word: it could not begin, go on, or be ended.
+    /// Final reply: the fault could not be applied, maintained or reverted.
     Failed(String),
 }

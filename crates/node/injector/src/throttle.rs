@@ -1,16 +1,17 @@
-//! A slow disk: the container's cgroup gets limits for all disks of the node. The daemon makes sure that it has none of its own.
+//! Simulates a slow disk by setting cgroup I/O limits for every disk on the node. The daemon ensures that the
+//! container has no I/O limits of its own.
 
 use crate::{ActiveFault, Result, failed};
 use gantry_linux::cgroup::{BlockLimits, Cgroup, Limits, Rate};
 
-/// A cgroup with limits.
+/// A cgroup whose disk I/O is throttled.
 pub struct Throttle(Cgroup);
 
 impl Throttle {
-    /// Limits the bytes and the operations in a second, for reading and for writing.
+    /// Limits reads and writes to the given bytes and operations per second.
     pub fn begin(cgroup: Cgroup, bytes: Option<u64>, operations: Option<u64>) -> Result<Self> {
         if let Err(error) = set(&cgroup, bytes.unwrap_or(0), operations.unwrap_or(0)) {
-            // Some disks may have the limit. The first error says more than a second one.
+            // Some disks may already be throttled. Report the original error rather than a cleanup failure.
             let _ = lift(&cgroup);
             return Err(error);
         }
@@ -45,9 +46,9 @@ fn set(cgroup: &Cgroup, bytes: u64, operations: u64) -> Result<()> {
             ..BlockLimits::default()
         };
         match cgroup.apply(&Limits { block, ..Limits::default() }) {
-            // A disk may vanish meanwhile.
+            // Ignore errors for disks that were removed in the meantime.
             Err(error) if disks()?.contains(&(major, minor)) => {
-                outcome = outcome.and(Err(failed(format!("limit disk {major}:{minor}"))(error)));
+                outcome = outcome.and(Err(failed(format!("throttle disk {major}:{minor}"))(error)));
             }
             _ => {}
         }

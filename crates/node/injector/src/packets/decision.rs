@@ -1,4 +1,4 @@
-//! What becomes of each packet. The time is an argument.
+//! Per-packet fault decisions. The caller supplies the current time.
 
 use super::dns;
 use crate::{Result, failed};
@@ -6,40 +6,40 @@ use gantry_linux::nfqueue::{Packet, Verdict};
 use gantry_model::fault::Effect;
 use std::time::{Duration, Instant};
 
-/// A reordered packet is late by this.
+/// Delay applied to a reordered packet.
 const REORDER_DELAY: Duration = Duration::from_millis(10);
-/// A slow link's buffer holds the packets of this time, and at least so many bytes.
+/// Buffer size of a throttled link, as a transmission time and a minimum in bytes.
 const BUFFER: (Duration, usize) = (Duration::from_millis(100), 8 * 1500);
 
-/// The decision about a packet.
+/// The action to take for a packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// This verdict, at once.
+    /// Apply the verdict immediately.
     Now(Verdict),
-    /// This verdict, then.
+    /// Apply the verdict at the given time.
     At(Instant, Verdict),
-    /// It goes on, and a copy follows.
+    /// Accept the packet and send a duplicate.
     Twice,
 }
 
-/// Decides for one direction.
+/// Decision state for one direction of traffic.
 pub struct Decider {
     effect: Effect,
     /// The state of SplitMix64.
     random: u64,
-    /// When the last packet goes on.
+    /// Release time of the most recently scheduled packet.
     last: Option<Instant>,
 }
 
 impl Decider {
-    /// With a random seed.
+    /// Creates a decider with a random seed.
     pub fn new(effect: Effect) -> Result<Self> {
         let seed = getrandom::u64()
-            .map_err(|error| failed("draw a seed")(std::io::Error::other(error.to_string())))?;
+            .map_err(|error| failed("generate a random seed")(std::io::Error::other(error.to_string())))?;
         Ok(Self { effect, random: seed, last: None })
     }
 
-    /// The fate of a packet that has come now.
+    /// Decides how to handle a packet that arrived at `now`.
     pub fn decide(&mut self, packet: &Packet, now: Instant) -> Decision {
         let (chance, free) = (self.draw(), self.last.map_or(now, |last| last.max(now)));
         match &self.effect {
@@ -70,7 +70,7 @@ impl Decider {
         Decision::At(time, Verdict::Accept)
     }
 
-    /// A number from 0 up to 1.
+    /// Returns a pseudorandom number in `0.0..1.0`.
     fn draw(&mut self) -> f64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.random ^ self.random >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -84,7 +84,8 @@ mod tests {
     use super::*;
     use gantry_model::fault::Direction;
 
-    /// When each of 10 000 packets of 1250 bytes goes on, in ms after its arrival; `None` if it is dropped.
+    /// Returns the delay in milliseconds for each of 10,000 packets of 1250 bytes, or `None` for a dropped
+    /// packet.
     fn waits(effect: Effect, gap: Duration) -> Vec<Option<f64>> {
         let (mut fates, begin) = (Decider { effect, random: 1, last: None }, Instant::now());
         let wait = |id| match fates.decide(&Packet { id, length: 1250, bytes: Vec::new() }, begin + gap * id)

@@ -1,4 +1,4 @@
-//! Wrong answers of DNS: a packet with the right one is replaced on its way in. Packets are foreign input.
+//! DNS faults, injected by rewriting incoming responses. Packets are untrusted input.
 
 use gantry_linux::nfqueue::Verdict;
 use gantry_model::fault::DnsAnswer;
@@ -10,7 +10,7 @@ use std::net::IpAddr;
 const UDP: u8 = 17;
 const UDP_HEADER: usize = 8;
 
-/// The verdict for an IP packet; `None` if it is no answer for one of the names.
+/// Returns the verdict for an IP packet, or `None` if it is not a DNS response for one of `names`.
 pub fn verdict(packet: &[u8], wrong: Option<DnsAnswer>, names: &[String]) -> Option<Verdict> {
     let header = match packet.first()? >> 4 {
         4 => usize::from(packet[0] & 15).max(5) * 4,
@@ -40,14 +40,16 @@ pub fn verdict(packet: &[u8], wrong: Option<DnsAnswer>, names: &[String]) -> Opt
         (Some(DnsAnswer::Address(_)), _) => (ResponseCode::NoError, None),
     };
     (message.metadata.response_code, message.metadata.truncation) = (code, false);
-    // No cache may keep it beyond the fault's end: it lives for no time, and a refusal without SOA is not kept (RFC 2308, 5).
+    // The response must not stay cached after the fault ends. Records get a TTL of 0, and negative responses
+    // without an SOA record are not cached (RFC 2308, section 5).
     message.answers =
         data.map(|data| Record::from_rdata(query.name().clone(), 0, data)).into_iter().collect();
     (message.authorities, message.additionals) = (Vec::new(), Vec::new());
     with_payload(&packet[..header + UDP_HEADER], &message.to_vec().ok()?).map(Verdict::Replace)
 }
 
-/// The packet of these IP and UDP headers with another payload (RFC 791, 768, 8200).
+/// Builds a packet from IP and UDP headers and a new payload, updating lengths and checksums (RFC 791, 768,
+/// 8200).
 fn with_payload(headers: &[u8], payload: &[u8]) -> Option<Vec<u8>> {
     let mut packet = [headers, payload].concat();
     let udp = headers.len() - UDP_HEADER;
@@ -71,7 +73,7 @@ fn with_payload(headers: &[u8], payload: &[u8]) -> Option<Vec<u8>> {
     Some(packet)
 }
 
-/// RFC 1071.
+/// Computes the Internet checksum (RFC 1071).
 fn checksum(bytes: &[u8]) -> u16 {
     let word = |pair: &[u8]| u32::from(pair[0]) << 8 | u32::from(pair.get(1).copied().unwrap_or(0));
     let fold = |sum: u32| (sum & 0xffff) + (sum >> 16);
@@ -82,7 +84,7 @@ fn checksum(bytes: &[u8]) -> u16 {
 mod tests {
     use super::*;
 
-    /// An empty answer for `db.shop` over IPv4.
+    /// Builds an IPv4 packet with an empty DNS response for `db.shop`.
     fn answer() -> Vec<u8> {
         let headers = [
             [0x45, 0, 0, 0, 0, 0, 0, 0, 64, UDP, 0, 0, 127, 0],

@@ -1,4 +1,4 @@
-//! The rules that choose packets for the queues.
+//! The nftables rules that divert packets to the queues.
 
 use crate::{Result, failed};
 use gantry_linux::netlink::{self, Socket};
@@ -9,25 +9,25 @@ use gantry_model::subnet::Subnet;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 
-/// A table with two chains for each direction: one chooses by peer, and the other by port.
+/// An nftables table with two chains per direction: one matches peers and the other matches ports.
 pub struct Rules {
-    /// It owns the table.
+    /// The socket that owns the table.
     socket: Socket,
     table: String,
     queues: Vec<(Hook, u16)>,
-    /// Whether packets on the loopback link count. Answers of the node's resolver come from there.
+    /// Whether to match loopback traffic, which carries the embedded resolver's responses.
     has_loopback: bool,
     peers: Option<Vec<Subnet>>,
 }
 
 impl Rules {
-    /// Leads the packets of each hook to its queue.
+    /// Installs rules that divert each hook's packets to its queue.
     pub fn begin(policy: &Policy, queues: Vec<(Hook, u16)>, peers: Option<&[Subnet]>) -> Result<Self> {
-        let operation = "add rules for a queue (the kernel needs nft_queue or xt_NFQUEUE)";
+        let operation = "add queue rules (requires kernel support for nft_queue or xt_NFQUEUE)";
         let is_dns = matches!(policy.effect, Effect::Dns { .. });
         let mut this = Self {
             socket: Socket::netfilter().map_err(failed(operation))?,
-            // No other table in this namespace has that queue.
+            // The queue number makes the name unique within the namespace.
             table: format!("gantry-fault-{}", queues.first().map_or(0, |(_, number)| *number)),
             queues,
             has_loopback: is_dns,
@@ -53,7 +53,8 @@ impl Rules {
         let mut t = Transaction::new(Family::Inet, &self.table);
         t.owned_table();
         for (hook, number) in &self.queues {
-            // Addresses are translated before postrouting and after this point of input, so a peer has its own, not its service's.
+            // NAT runs before postrouting and after this input priority, so the rules see the peer's own
+            // address rather than its service's virtual IP.
             t.base_chain(&peers_of(*number), ChainKind::Filter, *hook, -10).chain(&ports_of(*number));
             for rule in chosen {
                 t.rule(&ports_of(*number), &rule.clone().with(queue(*number)));
@@ -85,7 +86,7 @@ impl Rules {
         }
     }
 
-    /// Replaces the peers in one step.
+    /// Replaces the peers atomically.
     pub fn set_peers(&mut self, peers: Option<&[Subnet]>) -> Result<()> {
         if peers == self.peers.as_deref() {
             return Ok(());
@@ -93,10 +94,10 @@ impl Rules {
         self.peers = peers.map(<[_]>::to_vec);
         let mut t = Transaction::new(Family::Inet, &self.table);
         self.choose_peers(&mut t);
-        t.commit(&mut self.socket).map_err(failed("change the rules for a queue"))
+        t.commit(&mut self.socket).map_err(failed("update the queue rules"))
     }
 
-    /// Chooses no more packets. The chains stay, because the kernel empties the queues when a chain goes.
+    /// Stops diverting packets. The chains are kept because deleting one makes the kernel flush the queues.
     pub fn clear(&mut self) -> Result<()> {
         self.set_peers(Some(&[]))
     }

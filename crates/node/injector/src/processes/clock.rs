@@ -1,7 +1,9 @@
-//! A wall clock that is off. Linux has no namespace for it. But programs read it through three functions of the vDSO (vdso(7)), whatever their
-//! language and their C library. In each process, these get a jump to a routine that asks the kernel and adds the offset.
+//! Wall clock skew. Linux has no namespace for the wall clock, but programs read it through three vDSO
+//! functions (vdso(7)) regardless of language or C library. In each process, these functions are patched to
+//! jump to a routine that makes the system call and adds the offset.
 //!
-//! The routine knows the end of the round. So the clock is right again then, even if nobody is left to take the jumps out.
+//! The routine stops adding the offset at the end of the round, so the clock recovers even if the patch is
+//! never removed.
 
 use super::{TraceEffect, state, threads};
 use crate::{Error, Result, failed};
@@ -12,7 +14,8 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant, SystemTime};
 
-/// The code for x86-64. Before it stand two numbers of eight bytes: the offset and the end, in seconds.
+/// The x86-64 routine. It is preceded in memory by two 8-byte values: the offset and the end time, both in
+/// seconds.
 #[rustfmt::skip]
 const CODE: [u8; 95] = [
     // 16, shift: adds the offset to the seconds at rsi.
@@ -44,33 +47,33 @@ const CODE: [u8; 95] = [
     0x48, 0x89, 0x07,                         // mov [rdi], rax
     0xc3,                                     // ret
 ];
-/// The functions, and where their replacements begin in the routine.
+/// The patched functions and the offsets of their replacements in the routine.
 const FUNCTIONS: [(&str, usize); 3] =
     [("__vdso_clock_gettime", 39), ("__vdso_gettimeofday", 65), ("__vdso_time", 85)];
-/// The routine takes so many bytes at the end of the vDSO. Only debuggers read what is there.
+/// Space for the routine at the end of the vDSO. Only debuggers read the data it overwrites.
 const RESERVED_BYTES: usize = 128;
 /// The length of `jmp rel32`.
 const JUMP_LEN: usize = 5;
-/// How long a thread may take to stop.
+/// Timeout for a thread to stop.
 const STOP_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The change of the vDSO.
+/// A vDSO patch that skews the wall clock.
 pub struct Clock {
-    /// As the kernel has it.
+    /// The unmodified vDSO image.
     image: Vec<u8>,
-    /// Where the functions begin in it.
+    /// Offsets of the patched functions in `image`.
     entries: Vec<usize>,
-    /// Zero takes the change back.
+    /// Clock offset in seconds. Zero reverts the patch.
     offset: i64,
-    /// In seconds since 1970.
+    /// End of the fault, in seconds since the Unix epoch.
     end: u64,
 }
 
 impl Clock {
-    /// An offset in seconds that holds for some time.
+    /// Prepares a patch that shifts the clock by `offset` seconds for the duration `lasts`.
     pub fn new(offset: i64, lasts: Duration) -> Result<Self> {
         if !Registers::SUPPORTED {
-            return Err(Error::Unsuitable("a wrong clock needs x86-64"));
+            return Err(Error::Unsuitable("clock faults require x86-64"));
         }
         let own = || {
             let place = vdso_range(std::process::id().cast_signed()).ok_or(io::ErrorKind::NotFound)?;
@@ -78,25 +81,26 @@ impl Clock {
             File::open("/proc/self/mem")?.read_exact_at(&mut image, place.start).map(|()| image)
         };
         let image = own().map_err(failed("read the kernel's vDSO"))?;
-        let entries = entries(&image).ok_or(Error::Unsuitable("this kernel's vDSO has an unknown form"))?;
+        let entries =
+            entries(&image).ok_or(Error::Unsuitable("this kernel's vDSO has an unsupported layout"))?;
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         Ok(Self { image, entries, offset, end: (now + lasts).as_secs() + 1 })
     }
 
-    /// Changes a process in which no thread runs.
+    /// Patches a process. All of its threads must be stopped.
     fn write(&self, pid: i32, start: u64) -> io::Result<()> {
         let memory = File::options().read(true).write(true).open(format!("/proc/{pid}/mem"))?;
         let routine = self.image.len() - RESERVED_BYTES;
         let (mut header, mut present) = ([0; 64], [0; JUMP_LEN]);
         memory.read_exact_at(&mut header, start)?;
         memory.read_exact_at(&mut present, start + self.entries[0] as u64)?;
-        // A program of 32 bits has another vDSO.
+        // A 32-bit process has a different vDSO.
         if header != self.image[..64]
             || self.offset == 0 && present == self.image[self.entries[0]..][..JUMP_LEN]
         {
             return Ok(());
         }
-        // The routine stays afterwards, because a thread may be in it.
+        // The routine is never removed, because a thread may be executing it.
         memory.write_all_at(
             &[&self.offset.to_ne_bytes()[..], &self.end.to_ne_bytes(), &CODE].concat(),
             start + routine as u64,
@@ -111,7 +115,7 @@ impl Clock {
         Ok(())
     }
 
-    /// Whether a thread that was interrupted is out of the way of the jumps.
+    /// Returns whether an interrupted thread will resume outside the bytes to be patched.
     fn is_clear(&self, thread: i32, start: u64) -> bool {
         let deadline = Instant::now() + STOP_TIMEOUT;
         loop {
@@ -120,11 +124,12 @@ impl Clock {
                     let at = address.wrapping_sub(start) as usize;
                     self.entries.iter().any(|entry| (entry + 1..entry + JUMP_LEN).contains(&at))
                 };
-                // A signal handler returns to an address on the stack. None can lie within a jump that is there already.
+                // Signal handlers return to an address saved on the stack. When reverting, no such address
+                // can point into the existing jump instruction.
                 let saved = if self.offset == 0 { Vec::new() } else { stack(thread, registers.stack()) };
                 return !saved.into_iter().chain([registers.instruction()]).any(is_within);
             }
-            // One that sleeps in the kernel or is frozen stops before it returns.
+            // A thread that is frozen or sleeping in the kernel stops before returning to user space.
             if state(thread) != Some('R') && Registers::read(thread).is_err() {
                 return true;
             }
@@ -140,7 +145,7 @@ impl TraceEffect for Clock {
     const MECHANISM: &'static str = "the vDSO of each process";
 
     fn adopt(&mut self, pid: i32) -> Result<bool> {
-        // A first thread that has ended has no memory any more.
+        // A main thread that has exited has no memory map, so try every thread.
         let found = threads(pid).into_iter().find_map(|thread| Some((thread, vdso_range(thread)?.start)));
         let Some((living, start)) = found else { return Ok(true) };
         if !threads(pid).into_iter().all(|thread| self.is_clear(thread, start)) {
@@ -148,15 +153,15 @@ impl TraceEffect for Clock {
         }
         match self.write(living, start) {
             Ok(()) => Ok(true),
-            // It was in the middle of an exec, or of its end.
+            // The process was calling execve or exiting.
             Err(_) if vdso_range(living).is_none_or(|now| now.start != start) => Ok(false),
-            Err(error) => Err(failed(format!("change the vDSO of process {pid}"))(error)),
+            Err(error) => Err(failed(format!("patch the vDSO of process {pid}"))(error)),
         }
     }
 
     fn stopped(&mut self, thread: i32, stop: Stop) -> Option<ResumeUntil> {
         if stop == Stop::Exec {
-            // What has worked for the first process fails here only if this one was killed.
+            // Patching worked for the init process, so it can only fail here if this process was killed.
             let _ = self.adopt(thread);
         }
         Some(ResumeUntil::Event)
@@ -168,7 +173,7 @@ impl TraceEffect for Clock {
     }
 }
 
-/// The newest words on a thread's stack.
+/// Reads the words at the top of a thread's stack.
 fn stack(thread: i32, top: u64) -> Vec<u64> {
     let mut words = vec![[0; 8]; 2048];
     let read = File::open(format!("/proc/{thread}/mem"))
@@ -176,17 +181,18 @@ fn stack(thread: i32, top: u64) -> Vec<u64> {
     words.into_iter().take(read.unwrap_or(0) / 8).map(u64::from_ne_bytes).collect()
 }
 
-/// The addresses of a process's vDSO.
+/// Returns the address range of a process's vDSO.
 fn vdso_range(pid: i32) -> Option<Range<u64>> {
     let maps = fs::read(format!("/proc/{pid}/maps")).ok()?;
     let maps = String::from_utf8_lossy(&maps);
-    // The name of a file begins with a slash, whatever it ends with.
+    // A mapped file's name could also end in `[vdso]`, but its path starts with a slash.
     let line = maps.lines().find(|line| line.ends_with(" [vdso]") && !line.contains('/'))?;
     let (start, end) = line.split(' ').next()?.split_once('-')?;
     Some(u64::from_str_radix(start, 16).ok()?..u64::from_str_radix(end, 16).ok()?)
 }
 
-/// Where the functions begin in an ELF image (elf(5)). `None` also if its code and data leave no room.
+/// Returns the offsets of the clock functions in an ELF image (elf(5)), or `None` if one is missing or there
+/// is no space for the routine.
 fn entries(image: &[u8]) -> Option<Vec<usize>> {
     const SHT_DYNSYM: usize = 11;
     let number = |at: usize, length: usize| {
@@ -194,7 +200,7 @@ fn entries(image: &[u8]) -> Option<Vec<usize>> {
             image.get(at..at + length)?.iter().rev().fold(0, |number, byte| number << 8 | usize::from(*byte)),
         )
     };
-    // The first segment is the one that is loaded.
+    // The first segment is the loadable one.
     if number(number(32, 8)? + 32, 8)? + RESERVED_BYTES > image.len() {
         return None;
     }

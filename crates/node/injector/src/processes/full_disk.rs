@@ -1,5 +1,6 @@
-//! A disk that is full for one container only. Its real disk is that of its neighbours and of the daemon, too, so it is not filled. Instead
-//! each system call that would let a file grow fails with ENOSPC, and statfs(2) shows no free block.
+//! Simulates a full disk for a single container. The real disk is shared with other containers and the
+//! daemon, so it is not filled. Instead, system calls that would grow a file fail with ENOSPC, and statfs(2)
+//! reports no free blocks.
 
 use super::TraceEffect;
 use crate::{Error, Result, failed};
@@ -12,7 +13,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 
-/// Numbers of system calls on x86-64.
+/// System call numbers on x86-64.
 mod call {
     pub const WRITE: u64 = 1;
     pub const PWRITE: u64 = 18;
@@ -27,13 +28,13 @@ mod call {
     pub const PWRITEV2: u64 = 328;
 }
 
-/// One mount that is full.
+/// An effect that makes one mount appear full.
 pub struct FullDisk {
-    /// Its id; `None` once the fault ends.
+    /// The mount ID, or `None` once the fault is being reverted.
     mount: Option<u64>,
-    /// The type and the size of its file system, by which answers of statfs(2) are known.
+    /// The file system's type and block count, used to recognize its statfs(2) results.
     looks: (u64, u64),
-    /// Threads in a call that is refused: which argument is the descriptor, and its value.
+    /// The index and original value of the file descriptor argument, for each thread in a rejected call.
     refused: BTreeMap<i32, (usize, u64)>,
 }
 
@@ -57,18 +58,18 @@ impl FdInfo {
 }
 
 impl FullDisk {
-    /// For the mount that holds a folder of a process.
+    /// Creates the effect for the mount that contains `path`, as seen by process `pid`.
     pub fn new(pid: i32, path: &str) -> Result<Self> {
         if !Registers::SUPPORTED {
-            return Err(Error::Unsuitable("a full disk needs x86-64"));
+            return Err(Error::Unsuitable("full disk faults require x86-64"));
         }
-        let operation = || format!("find the folder {path} in the container");
+        let operation = || format!("find directory {path} in the container");
         let dir = Root::open(format!("/proc/{pid}/root"))
             .and_then(|root| root.subroot(path))
             .map_err(failed(operation()))?;
         let system = rustix::fs::fstatfs(&dir).map_err(failed(operation()))?;
         let opened = FdInfo::read(std::process::id().cast_signed(), dir.as_fd().as_raw_fd());
-        let mount = opened.ok_or(Error::Unsuitable("/proc does not tell the mounts of open files"))?.mount;
+        let mount = opened.ok_or(Error::Unsuitable("/proc does not report mount IDs for open files"))?.mount;
         Ok(Self {
             mount: Some(mount),
             looks: (system.f_type as u64, system.f_blocks),
@@ -76,11 +77,12 @@ impl FullDisk {
         })
     }
 
-    /// The argument that names the file, if a call would let one on the mount grow. As on a real disk, what is there can be overwritten.
+    /// Returns the index of the file descriptor argument if the call would grow a file on the mount. As on a
+    /// real full disk, existing data can be overwritten.
     fn growing(&self, thread: i32, registers: &Registers) -> Option<usize> {
         const FALLOC_FL_PUNCH_HOLE: u64 = 2;
         let [_, b, c, d, e, _] = registers.arguments();
-        // The place of the descriptor, the offset unless it is the file's own, and the least length.
+        // File descriptor argument index, offset (`None` for the file position) and minimum length.
         let (index, offset, length) = match registers.call()? {
             call::WRITE => (0, None, c),
             call::PWRITE => (0, Some(d), c),
@@ -98,7 +100,8 @@ impl FullDisk {
         (length > 0 && (opened.flags & OFlags::APPEND.bits() != 0 || end > file.len())).then_some(index)
     }
 
-    /// Changes the answer of statfs(2) at this address. It begins with type, size of a block, blocks, free ones and available ones.
+    /// Zeroes the free space in the statfs(2) result at `address`. The struct starts with `f_type`,
+    /// `f_bsize`, `f_blocks`, `f_bfree` and `f_bavail`.
     fn hide_free_space(&self, thread: i32, address: u64) -> Option<()> {
         let memory = File::options().read(true).write(true).open(format!("/proc/{thread}/mem")).ok()?;
         let mut words = [[0; 8]; 3];
@@ -107,7 +110,7 @@ impl FullDisk {
         ((kind, blocks) == self.looks).then(|| memory.write_all_at(&[0; 16], address + 24).ok())?
     }
 
-    /// `None` where nothing is to do, or the thread was killed meanwhile.
+    /// Handles a syscall stop. Returns `None` if there is nothing to do or the thread has been killed.
     fn at_call(&mut self, thread: i32) -> Option<()> {
         let mut registers = Registers::read(thread).ok()?;
         let error = |errno: Errno| -i64::from(errno.raw_os_error());
@@ -120,7 +123,8 @@ impl FullDisk {
         } else if registers.result() == error(Errno::NOSYS) {
             let index = self.growing(thread, &registers)?;
             let fd = registers.arguments()[index];
-            // The call stays the same, because a seccomp filter may kill for another. It fails even if the injector dies now.
+            // Invalidate the file descriptor rather than change the syscall number, which a seccomp filter
+            // might treat as fatal. The call fails even if the injector dies now.
             registers.set_argument(index, u64::MAX);
             registers.store(thread).ok()?;
             self.refused.insert(thread, (index, fd));
