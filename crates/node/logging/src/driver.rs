@@ -5,20 +5,21 @@ use crate::origin::Origin;
 use crate::route::Route;
 use std::collections::BTreeMap;
 
-/// The built-in drivers. Any other name is that of a plug-in.
+/// Names of the built-in forwarding drivers. Any other name refers to a plugin.
 pub const NAMES: [&str; 5] = ["fluentd", "gelf", "journald", "splunk", "syslog"];
 
-/// What is sent with each line.
+/// Container metadata sent with each line.
 pub(crate) struct Metadata<'a> {
     pub origin: &'a Origin,
     pub tag: String,
     pub attributes: BTreeMap<String, String>,
 }
 
-/// What a driver makes of its own options.
+/// A configured log driver: a message format and a transport.
 pub(crate) struct Driver {
     pub format: Box<dyn Format>,
     pub route: Route,
-    /// Whether the container starts only if its receiver is there; `None`: as its mode says.
+    /// Whether the receiver must be reachable for the container to start. `None` requires this only in
+    /// blocking mode.
     pub needs_receiver: Option<bool>,
 }

@@ -1,52 +1,52 @@
-//! Why options can't be used, or lines can't be delivered. No error contains a token.
+//! Log driver errors. Messages never include authentication tokens.
 
 use std::io;
 use std::path::PathBuf;
 
-/// See the module's text.
+/// An error from configuring a log driver or delivering logs.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A plug-in is missing, or fails.
+    /// A plugin lookup or request failed.
     #[error(transparent)]
     Plugin(#[from] gantry_plugin::Error),
     /// The driver has no such option.
     #[error("unknown log opt '{key}' for {driver} log driver")]
     Unknown {
-        /// The option.
+        /// Option name.
         key: String,
-        /// The driver.
+        /// Driver name.
         driver: String,
     },
-    /// The driver needs an option.
+    /// A required option is missing.
     #[error("the log opt {0} is required")]
     Missing(&'static str),
-    /// An option has a value that it can't have.
+    /// An option has an invalid value.
     #[error("invalid log opt {key}: {reason}")]
     Invalid {
-        /// The option.
+        /// Option name.
         key: &'static str,
-        /// What is wrong, or what would be right.
+        /// Description of the problem or the expected value.
         reason: String,
     },
-    /// The receiver can't be reached, or does not take the lines.
-    #[error("{operation} log receiver {receiver}")]
+    /// The receiver is unreachable or rejected the lines.
+    #[error("failed to {operation} log receiver {receiver}")]
     Receiver {
-        /// What was tried.
+        /// The failed operation, such as `connect to`.
         operation: &'static str,
-        /// Its address, or the name of a plug-in.
+        /// Receiver address or plugin name.
         receiver: String,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// The files of a queue can't be used.
-    #[error("{operation} the log queue {}", dir.display())]
+    /// An operation on the queue's files failed.
+    #[error("failed to {operation} the log queue {}", dir.display())]
     Queue {
-        /// What was tried.
+        /// The failed operation, such as `read`.
         operation: &'static str,
-        /// Its folder.
+        /// Queue directory.
         dir: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },

@@ -1,4 +1,5 @@
-//! The driver `fluentd`: the forward protocol in its "message mode", `[tag, time, record, options]` in MessagePack.
+//! The `fluentd` driver. Uses the Forward protocol's Message mode: `[tag, time, record, options]` in
+//! MessagePack.
 
 use crate::driver::{Driver, Metadata};
 use crate::error::Result;
@@ -26,7 +27,7 @@ pub(crate) fn driver(options: &mut Options<'_>, about: &Metadata<'_>) -> Result<
         Some(true) => Route::Acknowledged(address),
         _ => Route::Plain(address),
     };
-    // These tune a buffer in memory and its retries. The queue stands for all of that.
+    // Validated but ignored: the on-disk queue replaces Docker's in-memory buffer and retries.
     options.size("fluentd-buffer-limit")?;
     options.count("fluentd-max-retries")?;
     options.duration("fluentd-retry-wait")?;
@@ -59,19 +60,19 @@ fn address(text: &str) -> Option<Address> {
 struct Forward {
     tag: String,
     is_precise: bool,
-    /// The fields that all lines have, and their number.
+    /// Pre-encoded fields common to all lines. `count` is the number of fields.
     same: Vec<u8>,
     count: u32,
 }
 
 impl Format for Forward {
-    /// Writing to memory does not fail.
+    /// Encodes a line, ignoring write results because writing to memory cannot fail.
     fn encode(&mut self, line: &Line<'_>, batch: &mut Batch) {
         let mut out = ByteBuf::from_vec(std::mem::take(&mut batch.bytes));
         let _ = write_array_len(&mut out, 4);
         string(&mut out, self.tag.as_bytes());
         if self.is_precise {
-            // The protocol's "EventTime".
+            // Encode as the protocol's EventTime extension type.
             let _ = write_ext_meta(&mut out, 8, 0);
             let seconds = u32::try_from(line.time.as_second()).unwrap_or(0);
             out.as_mut_vec()

@@ -1,9 +1,9 @@
-//! A forwarder: the task that sends the lines of one queue to their receiver.
+//! The task that delivers one queue's lines to the receiver.
 //!
 //! ```text
-//! read a batch ──► send it, again and again until it is taken ──► move the cursor ──┐
-//!   │   ▲───────────────────────────────────────────────────────────────────────────┘
-//!   └──(none)──► wait for the bell, or end if the container does not run
+//! read a batch ──► send it, retrying until accepted ──► advance the cursor ──┐
+//!   │   ▲────────────────────────────────────────────────────────────────────┘
+//!   └──(empty)──► wait for a wakeup, or exit if the container has stopped
 //! ```
 
 use crate::driver::Driver;
@@ -25,26 +25,26 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// A batch ends after so many bytes. Splunk takes a megabyte at most.
+/// Size at which a batch is closed. Splunk accepts at most 1 MB.
 const MAX_BATCH_BYTES: usize = 256 << 10;
-/// The pause between two tries is a quarter of the time since the first failure, within these limits.
+/// Bounds of the retry delay, which is a quarter of the time since the first failure.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(15));
 
-/// What happened to the lines of a container.
+/// A change in the delivery status of a container's logs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Report {
-    /// They can't be delivered now, for this reason. They wait.
+    /// Delivery failed with this error. The lines remain queued.
     Failed(String),
-    /// They are delivered again.
+    /// Delivery resumed after a failure.
     Resumed,
-    /// So many will never be delivered.
+    /// This many lines were permanently dropped.
     Dropped(u64),
 }
 
-/// Hears what happens to the lines of containers.
+/// Callback that receives delivery reports.
 pub type Listener = Arc<dyn Fn(&Origin, Report) + Send + Sync>;
 
-/// What all forwarders share.
+/// State shared by all forwarders.
 #[derive(Clone)]
 pub(crate) struct Shared {
     pub plugins: Plugins,
@@ -53,23 +53,23 @@ pub(crate) struct Shared {
     pub stalls: Stalls,
 }
 
-/// What the engine has last said about a container.
+/// The container state last reported by the engine.
 pub(crate) struct ContainerState {
     pub origin: Arc<Origin>,
-    /// `None` while it runs.
+    /// `None` while the container is running.
     pub ended: Option<EndedQueue>,
 }
 
-/// The queue of a container that has ended.
+/// Retention state of an exited container's queue.
 #[derive(Clone, Copy)]
 pub(crate) struct EndedQueue {
-    /// When its lines are given up.
+    /// Time at which undelivered lines are dropped.
     pub deadline: Instant,
-    /// What it took on the disk at the end.
+    /// Disk usage of the queue when the container exited.
     pub bytes: u64,
 }
 
-/// See the module's text.
+/// Delivers the lines of one queue.
 pub(crate) struct Forwarder {
     dir: PathBuf,
     state: watch::Receiver<ContainerState>,
@@ -78,9 +78,9 @@ pub(crate) struct Forwarder {
     driver: Driver,
     reader: Reader,
     connection: Option<Connection>,
-    /// The long line of each stream whose pieces are being read.
+    /// The partial line in progress on each stream.
     pieces: [Option<Partial>; 2],
-    /// Lines that are read and not delivered.
+    /// Number of lines read but not yet delivered.
     held: u64,
     failing_since: Option<Instant>,
 }
@@ -88,9 +88,9 @@ pub(crate) struct Forwarder {
 /// Why a forwarder has stopped.
 #[derive(PartialEq, Eq)]
 pub(crate) enum StopReason {
-    /// The container did not run, and nothing was left.
+    /// The container has stopped and the queue is empty.
     Drained,
-    /// The daemon ends.
+    /// The daemon is shutting down.
     Closing,
 }
 
@@ -107,12 +107,12 @@ impl Forwarder {
         Forwarder { dir, state, node, origin, driver, reader, connection, pieces, held, failing_since }
     }
 
-    /// Whether the container was started or has ended since the queue was last read.
+    /// Returns whether the container has started or exited since the queue was last read.
     pub fn has_state_changed(&self) -> bool {
         self.state.has_changed().unwrap_or(false)
     }
 
-    /// Sends lines until there will be no more.
+    /// Forwards lines until the queue is drained or the daemon shuts down.
     pub async fn run(&mut self) -> StopReason {
         loop {
             match self.step().await {
@@ -128,7 +128,7 @@ impl Forwarder {
     }
 
     async fn step(&mut self) -> Result<Option<StopReason>> {
-        // This is asked before the read, so the last lines of a run are found.
+        // Check the state before reading, so that the final lines of a run are not missed.
         let runs = self.refresh_state()?;
         let Some(batch) = self.next_batch()? else {
             if !runs || self.node.closing.is_cancelled() {
@@ -147,7 +147,8 @@ impl Forwarder {
             }
         }
         self.held = 0;
-        // On a full disk the lines must go on, because that makes room. The next daemon would send some of them again.
+        // Keep delivering on a full disk, since that frees space. At worst, some lines are resent after a
+        // restart.
         let _ = self.reader.commit();
         if self.failing_since.take().is_some() {
             self.node.stalls.end(&self.origin);
@@ -160,7 +161,7 @@ impl Forwarder {
         Ok(None)
     }
 
-    /// Returns whether the container runs. It may have another name since its last start.
+    /// Picks up changed container metadata, such as a new name, and returns whether the container is running.
     fn refresh_state(&mut self) -> Result<bool> {
         let subject = self.state.borrow_and_update();
         if !Arc::ptr_eq(&subject.origin, &self.origin) {
@@ -186,7 +187,7 @@ impl Forwarder {
         if dropped > 0 {
             self.report(Report::Dropped(dropped));
         }
-        // Lines before an error are read, and so must be sent.
+        // Lines read before an error are already consumed and must still be sent.
         let found = !batch.bytes.is_empty() || found.map_err(in_queue("read", &self.dir))?;
         Ok(found.then_some(batch))
     }
@@ -196,7 +197,7 @@ impl Forwarder {
             return Ok(());
         }
         let route = &self.driver.route;
-        // Receivers close connections that are idle. That is no failure if a new one works.
+        // Receivers close idle connections, so retry on a new one before reporting a failure.
         let old = match self.connection.take() {
             Some(mut connection) => {
                 route.send(&mut connection, batch).await.ok().map(|lost| (connection, lost))
@@ -218,7 +219,7 @@ impl Forwarder {
         Ok(())
     }
 
-    /// Reports the first of a row of failures, and waits. Returns false if the daemon ends.
+    /// Reports the first of consecutive failures and waits before retrying. Returns false on shutdown.
     async fn backoff_after(&mut self, error: &Error) -> bool {
         self.node.stalls.record(&self.origin, chain(error));
         if self.failing_since.is_none() {
@@ -229,12 +230,12 @@ impl Forwarder {
         self.node.closing.run_until_cancelled(tokio::time::sleep(pause)).await.is_some()
     }
 
-    /// Ends the connection. A later line would open another.
+    /// Closes the connection. It is reopened if more lines arrive.
     pub async fn close(&mut self) {
         self.driver.route.close(&self.node.plugins, self.connection.take()).await;
     }
 
-    /// Gives up the lines that are left.
+    /// Discards the remaining lines and reports them as dropped.
     pub fn give_up(&mut self) {
         let mut left = std::mem::take(&mut self.held);
         let mut count = |header: Header, text: &[u8]| {
@@ -264,7 +265,7 @@ fn number(text: &[u8]) -> u64 {
     String::from_utf8_lossy(text).parse().unwrap_or(0)
 }
 
-/// Tells the receiver where lines are missing. Returns how many.
+/// Adds a notice about dropped lines to the batch and returns their number.
 fn report_dropped(header: Header, text: &[u8], format: &mut dyn Format, batch: &mut Batch) -> u64 {
     let note =
         format!("gantry: {} lines were dropped, because the buffer for this receiver was full", number(text));
@@ -284,7 +285,8 @@ fn encode(
 ) {
     let stream = if header.kind == Kind::Stderr { Stream::Stderr } else { Stream::Stdout };
     let (whole, open) = (text.strip_suffix(b"\n"), &mut pieces[usize::from(stream == Stream::Stderr)]);
-    // A short text without a newline is the end of the output. The next run must not go on with it.
+    // A short record without a newline ends the output, and must not be joined with the next run's first
+    // line.
     let is_last = whole.is_some() || text.len() < MAX_LINE_LEN;
     if !is_last || open.is_some() {
         let first = || Partial { id: unique_id(), ordinal: 0, is_last: false, time: time(header) };

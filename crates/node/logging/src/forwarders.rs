@@ -1,7 +1,7 @@
-//! The queues of a node, each in a folder that is named after its container, and each with one forwarder.
+//! Manages the node's log queues. Each has a directory named after the container ID and one forwarder task.
 //!
-//! A queue begins with a start of its container. It ends when the container does not run and everything is delivered, which
-//! may be after the container's removal, or under a later daemon.
+//! A queue is created when its container starts. It is removed once the container has stopped and all lines
+//! are delivered, which may be after container removal or a daemon restart.
 
 use crate::driver::Driver;
 use crate::error::{Result, in_queue};
@@ -27,33 +27,34 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Name of the file with the [`Origin`]. It holds secrets, so only its owner can read it.
+/// File that stores the [`Origin`]. Readable only by its owner because it contains secrets.
 const ORIGIN_FILE: &str = "origin.json";
-/// How long the lines of a container that has ended wait for their receiver.
+/// How long undelivered lines are kept after a container exits.
 const QUEUE_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long they wait at least under a later daemon, which may be the first one to find the receiver.
+/// Minimum retention after a daemon restart, since the receiver may have become reachable.
 const MIN_RETENTION_AFTER_RESTART: Duration = Duration::from_secs(60);
-/// Name of the empty file whose time is that of the container's end.
+/// Empty file whose mtime records when the container exited.
 const ENDED_MARKER: &str = "ended";
-/// Bytes that the queues of all ended containers may take together.
+/// Combined size limit for the queues of all exited containers.
 const MAX_ENDED_QUEUE_BYTES: u64 = 1 << 30;
-/// How long a daemon that ends goes on sending.
+/// How long delivery continues during daemon shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// See the module's text. Cloning is cheap.
+/// Handle for the node's log queues and their forwarder tasks. Cheap to clone.
 #[derive(Clone)]
 pub struct Forwarders {
     dir: PathBuf,
     node: Shared,
     retention: Duration,
     capacity: u64,
-    /// By container id. A folder is removed only under this lock.
+    /// State by container ID. Queue directories are only removed under this lock.
     states: Arc<Mutex<HashMap<String, watch::Sender<ContainerState>>>>,
     tasks: TaskTracker,
 }
 
 impl Forwarders {
-    /// The queues in a folder. Those that exist wait for [`Forwarders::resume`].
+    /// Creates a manager for the queues in `dir`. Existing queues stay idle until [`Forwarders::resume`] is
+    /// called.
     pub fn new(dir: PathBuf, plugins: Plugins, listener: Listener) -> Forwarders {
         let node = Shared { plugins, listener, closing: CancellationToken::new(), stalls: Stalls::default() };
         Forwarders {
@@ -66,8 +67,8 @@ impl Forwarders {
         }
     }
 
-    /// Goes on with the queues that an earlier daemon has left. A container that may run counts as running until
-    /// [`Forwarders::end`].
+    /// Resumes existing queues after a daemon restart. Containers that satisfy `may_run` are treated as
+    /// running until [`Forwarders::end`] is called.
     pub fn resume(&self, may_run: impl Fn(&str) -> bool) {
         for entry in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             let origin =
@@ -78,10 +79,10 @@ impl Forwarders {
                     let ended = (!may_run(&origin.id)).then(|| self.record_end(&origin.id));
                     self.spawn(plan.driver, None, ContainerState { origin: Arc::new(origin), ended });
                 }
-                // The rest of a removal, or of a start that never came.
+                // Left over from an interrupted removal or start.
                 Err(_) if !entry.path().join(ORIGIN_FILE).exists() => remove(&entry.path()),
                 Err(error) => {
-                    tracing::warn!(error = chain(&error), "the lines of a container can't be delivered");
+                    tracing::warn!(error = chain(&error), "failed to resume log forwarding");
                     if !may_run(&entry.file_name().to_string_lossy()) {
                         remove(&entry.path());
                     }
@@ -90,20 +91,27 @@ impl Forwarders {
         }
     }
 
-    /// A container starts. Returns the instructions for its monitor. One container is started by one caller at a time.
+    /// Sets up forwarding for a starting container and returns the queue configuration for its monitor. Must
+    /// not be called concurrently for the same container.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the options or TLS files are invalid, the plugin rejects the container, a required receiver
+    /// is unreachable, or the queue cannot be created.
     pub async fn begin(&self, origin: Origin) -> Result<QueueConfig> {
         let (plan, dir) = (LogSettings::parse(&origin)?, self.dir.join(&origin.id));
         let queue = QueueConfig { dir: dir.clone(), limit: plan.limit, when_full: plan.when_full };
         let subject = ContainerState { origin: Arc::new(origin), ended: None };
-        // The lines of an earlier run may still be on their way. The new ones follow them.
+        // Reuse the queue if lines from an earlier run are still pending, to preserve ordering.
         if let Some(known) = self.states().get(&subject.origin.id) {
-            prepare(&dir, &subject.origin).map_err(in_queue("make", &dir))?;
+            prepare(&dir, &subject.origin).map_err(in_queue("create", &dir))?;
             known.send_replace(subject);
             return Ok(queue);
         }
         let begun = plan.driver.route.begin(&self.node.plugins, plan.needs_receiver()).await;
-        let prepared =
-            |connection| prepare(&dir, &subject.origin).map(|()| connection).map_err(in_queue("make", &dir));
+        let prepared = |connection| {
+            prepare(&dir, &subject.origin).map(|()| connection).map_err(in_queue("create", &dir))
+        };
         match begun.and_then(prepared) {
             Ok(connection) => self.spawn(plan.driver, connection, subject),
             Err(error) => {
@@ -114,7 +122,7 @@ impl Forwarders {
         Ok(queue)
     }
 
-    /// A container's monitor writes no more lines.
+    /// Marks a container as exited, so that its queue is removed once drained.
     pub fn end(&self, id: &str) {
         let subjects = self.states();
         if let Some(subject) = subjects.get(id).filter(|subject| subject.borrow().ended.is_none()) {
@@ -124,10 +132,10 @@ impl Forwarders {
         }
     }
 
-    /// Notes the time of a container's end in its queue, unless an earlier daemon has.
+    /// Records the container's exit time in its queue, unless it is already recorded.
     fn record_end(&self, id: &str) -> EndedQueue {
         let dir = self.dir.join(id);
-        // Without the file, the time begins again with the next daemon.
+        // If this fails, the retention period merely restarts with the daemon.
         let _ = fs::File::create_new(dir.join(ENDED_MARKER));
         let noted = dir.join(ENDED_MARKER).metadata().and_then(|file| file.modified()).ok();
         let waited = noted.and_then(|time| time.elapsed().ok()).unwrap_or_default();
@@ -136,12 +144,12 @@ impl Forwarders {
         EndedQueue { deadline: Instant::now() + left, bytes: files.map(|file| file.blocks() * 512).sum() }
     }
 
-    /// Whose lines can't be delivered now, since when, and why.
+    /// Returns warnings about stalled deliveries, each with the container, start time and cause.
     pub fn warnings(&self) -> Vec<String> {
         self.node.stalls.warnings()
     }
 
-    /// Sends what can be sent in a moment. The rest is left to the next daemon.
+    /// Flushes briefly and stops all forwarders. Remaining lines are delivered after the daemon restarts.
     pub async fn close(&self) {
         self.node.closing.cancel();
         self.tasks.close();
@@ -161,7 +169,7 @@ impl Forwarders {
         self.tasks.spawn(self.clone().keep(id, forwarder, subject));
     }
 
-    /// Runs a forwarder, and removes its queue at the end.
+    /// Runs a forwarder and removes its queue once it is drained or expired.
     async fn keep(self, id: String, mut forwarder: Forwarder, mut subject: watch::Receiver<ContainerState>) {
         loop {
             let end = tokio::select! {
@@ -177,7 +185,7 @@ impl Forwarders {
                 None => forwarder.give_up(),
             }
             let mut subjects = self.states();
-            // The container may have been started again just now.
+            // The container may have just been restarted.
             if !forwarder.has_state_changed() {
                 subjects.remove(&id);
                 return remove(&self.dir.join(&id));
@@ -197,12 +205,13 @@ async fn ended_long_ago(subject: &mut watch::Receiver<ContainerState>) {
     }
 }
 
-/// Gives up the oldest queues of ended containers until the others fit. A receiver that is away must not fill the disk.
+/// Evicts the oldest queues of exited containers until the rest fit in `room` bytes, so that an unreachable
+/// receiver cannot fill the disk.
 fn evict_oldest(subjects: &HashMap<String, watch::Sender<ContainerState>>, room: u64) {
     let mut all: Vec<_> =
         subjects.values().filter_map(|subject| Some((subject.borrow().ended?, subject))).collect();
     all.sort_unstable_by_key(|(ended, _)| std::cmp::Reverse(ended.deadline));
-    // The newest one stays, however large its buffer is.
+    // Always keep the newest queue, regardless of size.
     let mut taken = all.first().map_or(0, |(newest, _)| newest.bytes);
     for (ended, subject) in all.into_iter().skip(1) {
         taken += ended.bytes;
@@ -214,7 +223,8 @@ fn evict_oldest(subjects: &HashMap<String, watch::Sender<ContainerState>>, room:
     }
 }
 
-/// Makes what a queue needs. The origin comes last and in one step, so a folder with it is whole.
+/// Creates a queue directory. The origin file is written last and atomically, so its presence marks the queue
+/// as complete.
 fn prepare(dir: &Path, origin: &Origin) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     if !dir.join(WAKEUP_FIFO).exists() {
@@ -227,11 +237,12 @@ fn prepare(dir: &Path, origin: &Origin) -> io::Result<()> {
     fs::rename(half, dir.join(ORIGIN_FILE))
 }
 
-/// The origin goes first. Otherwise the next daemon could find segments without their cursor, and send them again.
+/// Deletes a queue, origin file first. Otherwise a crash could leave segments without a cursor, and they
+/// would be resent.
 fn remove(dir: &Path) {
     let _none = fs::remove_file(dir.join(ORIGIN_FILE));
     if let Err(error) = fs::remove_dir_all(dir) {
-        tracing::warn!(%error, dir = %dir.display(), "remove a log queue");
+        tracing::warn!(%error, dir = %dir.display(), "failed to remove log queue");
     }
 }
 

@@ -1,4 +1,5 @@
-//! The driver `gelf`: Graylog's format 1.1. Over UDP a message is compressed and cut into chunks; over TCP a zero byte ends it.
+//! The `gelf` driver (Graylog Extended Log Format 1.1). Messages are compressed and chunked over UDP, and
+//! NUL-terminated over TCP.
 
 use crate::driver::{Driver, Metadata};
 use crate::error::{Error, Result, invalid};
@@ -10,12 +11,12 @@ use crate::route::Route;
 use flate2::{Compress, Compression, FlushCompress};
 use serde_json::json;
 
-/// Bytes of a datagram that fits into one packet nearly everywhere, and of a chunk's head in it.
+/// Datagram size that avoids IP fragmentation on almost all networks.
 const MAX_DATAGRAM_BYTES: usize = 1420;
 const CHUNK_HEADER_LEN: usize = 12;
 const CHUNK_MAGIC: [u8; 2] = [0x1e, 0x0f];
 const MAX_CHUNKS: u8 = 128;
-/// A longer command is cut, because it is sent with each line.
+/// Longer commands are truncated because the command is sent with every line.
 const MAX_COMMAND_BYTES: usize = 16 << 10;
 
 #[derive(Clone, Copy)]
@@ -52,7 +53,7 @@ pub(crate) fn driver(options: &mut Options<'_>, about: &Metadata<'_>) -> Result<
         same[format!("_{}", key.strip_prefix('_').unwrap_or(key))] = value.as_str().into();
     }
     let mut head = same.to_string();
-    // The fields of the line follow.
+    // Remove the closing brace so that per-line fields can be appended.
     head.pop();
     let format = Box::new(Gelf { head, framing, next_id: u64::from_le_bytes(unique()) });
     Ok(Driver { format, route: Route::Plain(address), needs_receiver: None })
@@ -64,7 +65,7 @@ fn framing(options: &mut Options<'_>, address: &Address) -> Result<Framing> {
     let (packing, level) =
         (options.word("gelf-compression-type", &packings)?, options.level("gelf-compression-level")?);
     let is_tcp = matches!(address, Address::Tcp(_));
-    // The queue stands for these: it tries again without an end.
+    // Validated but ignored: the queue retries indefinitely.
     for key in ["gelf-tcp-max-reconnect", "gelf-tcp-reconnect-delay"] {
         if options.count(key)?.is_some() && !is_tcp {
             return Err(invalid(key, "it is only valid for TCP"));
@@ -83,10 +84,10 @@ fn framing(options: &mut Options<'_>, address: &Address) -> Result<Framing> {
 }
 
 struct Gelf {
-    /// The beginning of each message.
+    /// JSON prefix common to all messages.
     head: String,
     framing: Framing,
-    /// Of the next message in chunks.
+    /// Counter for the IDs of chunked messages.
     next_id: u64,
 }
 
@@ -130,7 +131,7 @@ impl Gelf {
 }
 
 fn compress(packer: &mut Compress, plain: &[u8]) -> Option<Vec<u8>> {
-    // The fastest level may need nine bits for a byte.
+    // At the fastest level, incompressible data can take nine bits per byte.
     let mut out = Vec::with_capacity(plain.len() + plain.len() / 4 + 64);
     packer.reset();
     let status = packer.compress_vec(plain, &mut out, FlushCompress::Finish).ok()?;

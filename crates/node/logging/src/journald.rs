@@ -1,4 +1,5 @@
-//! The driver `journald`: the journal's native protocol (systemd.io/JOURNAL_NATIVE_PROTOCOL), one datagram for each line.
+//! The `journald` driver. Sends one datagram per line using the native protocol
+//! (systemd.io/JOURNAL_NATIVE_PROTOCOL).
 
 use crate::driver::{Driver, Metadata};
 use crate::error::Result;
@@ -33,7 +34,8 @@ pub(crate) fn driver(_: &mut Options<'_>, about: &Metadata<'_>) -> Result<Driver
     Ok(Driver { format, route: Route::Plain(Address::Unixgram(SOCKET.into())), needs_receiver: None })
 }
 
-/// Names have only capitals, digits and underscores. Those that begin with an underscore are the journal's own.
+/// Converts a key to a journal field name: uppercase letters, digits and underscores. Leading underscores are
+/// reserved for the journal.
 fn field_name(key: &str) -> String {
     let plain = |one: char| if one.is_ascii_alphanumeric() { one.to_ascii_uppercase() } else { '_' };
     key.chars().map(plain).skip_while(|one| *one == '_').collect()
@@ -48,7 +50,7 @@ fn field(batch: &mut Batch, name: &str, value: &[u8]) {
 }
 
 struct Journal {
-    /// The fields that all lines have.
+    /// Pre-encoded fields common to all lines.
     same: Vec<u8>,
     ordinal: u64,
 }

@@ -1,26 +1,48 @@
-//! Log drivers that send the output of containers to receivers: journald, syslog, fluentd, gelf, splunk, and plug-ins.
+//! Log drivers that forward container output to a *receiver*: journald, syslog, Fluentd, GELF, Splunk or a
+//! logging plugin.
 //!
 //! ```text
-//! container ─► monitor ─► queue on the disk ─► forwarder in the daemon ─► receiver
-//!                └─► the file that `docker logs` reads
+//! container ─► monitor ─► on-disk queue ─► forwarder in the daemon ─► receiver
+//!                └─► local file for `docker logs`
 //! ```
 //!
-//! The queue (`gantry_runtime::monitor::queue`) is the only buffer. Its folder says where its lines go, so it needs neither
-//! the container nor the daemon that began it.
+//! [`Forwarders`] runs one task per queue, [`Origin`] describes a container and its log options, [`check`]
+//! validates options, and [`Store`] reads logs back from a plugin.
 //!
-//! | module | what it holds |
+//! # Invariants
+//!
+//! - The queue (`gantry_runtime::monitor::queue`) is the only buffer. Its directory also stores the
+//!   destination, so delivery continues after container removal or a daemon restart.
+//! - The cursor advances only after delivery, so a daemon crash may repeat a batch but never skips one.
+//!
+//! # Modules
+//!
+//! | Module | Responsibility |
 //! |---|---|
-//! | `forwarders` | all queues of a node, each with one task |
-//! | `forwarder` | that task: woken by the queue's bell or by the end of a run; reads, sends, moves the cursor |
-//! | `stalls` | the containers whose lines wait, and why |
-//! | `queue` | the reading end of a queue, and its cursor |
-//! | `settings` | selects the driver by name, and parses the options that all drivers share |
-//! | `driver` | the input and output types of a driver |
-//! | `syslog`, `journald`, `fluentd`, `gelf`, `splunk`, `plugin` | the options and the format of each |
-//! | `plugin::reader` | the lines that a plug-in gives back, for a container without a cache |
-//! | `route`, `link` | how a batch gets to a receiver, and when it counts as delivered |
-//! | `msgpack` | encoding helpers for fluentd's protocol |
-//! | `line`, `origin`, `options`, `error` | the nouns |
+//! | `forwarders` | Lifecycle of the node's queues |
+//! | `forwarder` | Per-queue task that reads, sends and advances the cursor |
+//! | `stalls` | Current delivery failures by container |
+//! | `queue` | Queue reader and cursor |
+//! | `settings` | Driver selection and common options |
+//! | `driver` | Types shared by all drivers |
+//! | `syslog`, `journald`, `fluentd`, `gelf`, `splunk`, `plugin` | Driver options and message formats |
+//! | `plugin::reader` | Reading logs from a plugin when there is no local cache |
+//! | `route`, `link` | Transports and delivery confirmation |
+//! | `msgpack` | MessagePack helpers for Fluentd |
+//! | `line`, `origin`, `options`, `error` | Basic data types |
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_logging::{Error, check};
+//! use std::collections::BTreeMap;
+//!
+//! let mut options = BTreeMap::new();
+//! assert!(matches!(check("gelf", &options), Err(Error::Missing("gelf-address"))));
+//!
+//! options.insert("gelf-address".to_owned(), "udp://logs.example.com:12201".to_owned());
+//! assert!(check("gelf", &options).is_ok());
+//! ```
 
 mod driver;
 mod error;

@@ -1,8 +1,8 @@
-//! Lines, and batches of the messages that a format makes of them.
+//! Log lines and batches of encoded messages.
 
 use jiff::Timestamp;
 
-/// The stream of a line.
+/// The stream that a line was written to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stream {
     Stdout,
@@ -17,7 +17,7 @@ impl Stream {
         }
     }
 
-    /// "Informational" and "error" (RFC 5424, 6.2.1).
+    /// Returns the syslog severity: Informational for stdout and Error for stderr (RFC 5424, section 6.2.1).
     pub fn severity(self) -> u8 {
         match self {
             Stream::Stdout => 6,
@@ -26,7 +26,7 @@ impl Stream {
     }
 }
 
-/// A line without its newline, or a piece of a long one.
+/// A line without its newline, or a fragment of a long line.
 pub(crate) struct Line<'a> {
     pub stream: Stream,
     pub time: Timestamp,
@@ -34,20 +34,20 @@ pub(crate) struct Line<'a> {
     pub piece: Option<&'a Partial>,
 }
 
-/// What a receiver needs to put a long line together again.
+/// Metadata that lets a receiver reassemble a split line.
 pub(crate) struct Partial {
-    /// The same for all pieces of the line.
+    /// ID shared by all fragments of the line.
     pub id: String,
-    /// From 1.
+    /// Position of the fragment, starting at 1.
     pub ordinal: u32,
     pub is_last: bool,
-    /// That of the first piece.
+    /// Timestamp of the first fragment.
     pub time: Timestamp,
 }
 
-/// Makes the messages of one container for one kind of receiver.
+/// Encodes one container's lines in a driver's wire format.
 pub(crate) trait Format: Send {
-    /// Adds the messages of a line: usually one.
+    /// Appends the messages for `line`, usually exactly one.
     fn encode(&mut self, line: &Line<'_>, batch: &mut Batch);
 }
 
@@ -59,20 +59,20 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// Adds to the present message.
+    /// Appends bytes to the current message.
     pub fn put(&mut self, parts: &[&[u8]]) {
         for part in parts {
             self.bytes.extend_from_slice(part);
         }
     }
 
-    /// Adds a text as a JSON string.
+    /// Appends `text` as a JSON string.
     pub fn put_json(&mut self, text: &[u8]) {
         // Writing to memory does not fail.
         let _ = serde_json::to_writer(&mut self.bytes, &String::from_utf8_lossy(text));
     }
 
-    /// Ends the present message.
+    /// Finishes the current message.
     pub fn end(&mut self) {
         self.ends.push(self.bytes.len());
     }
@@ -82,7 +82,8 @@ impl Batch {
     }
 }
 
-/// Bytes that nobody else has drawn. They need not be secret, so the clock serves if the kernel does not.
+/// Returns random bytes for an ID. They need not be secret, so this falls back to the clock if `getrandom`
+/// fails.
 pub(crate) fn unique<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     if getrandom::fill(&mut bytes).is_err() {
@@ -94,7 +95,7 @@ pub(crate) fn unique<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// 64 such hex digits.
+/// Returns a random ID of 64 hex digits.
 pub(crate) fn unique_id() -> String {
     unique::<32>().iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -1,4 +1,4 @@
-//! Sockets to receivers: their addresses, and how to know that they have taken some bytes.
+//! Socket transports for log receivers: addresses, TLS and delivery confirmation.
 
 mod udp;
 
@@ -20,9 +20,9 @@ use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 use udp::Udp;
 
-/// The places of the machine's own syslog.
+/// Well-known paths of the local syslog socket.
 const LOCAL_SYSLOG_PATHS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
-/// The most bytes of a file with certificates. All of Debian's authorities take a quarter of a megabyte.
+/// Maximum size of a certificate file. Debian's full CA bundle is about 250 KB.
 const MAX_CERT_FILE_BYTES: u64 = 4 << 20;
 
 /// A host and a port.
@@ -30,7 +30,7 @@ const MAX_CERT_FILE_BYTES: u64 = 4 << 20;
 pub(crate) struct Host(pub String, pub u16);
 
 impl Host {
-    /// Reads `name`, `name:port`, `[v6]:port` or `:port`, which is this machine.
+    /// Parses `name`, `name:port`, `[v6]:port` or `:port`. An empty name means localhost.
     pub fn parse(text: &str, default_port: Option<u16>) -> Option<Host> {
         let text = text.strip_suffix('/').unwrap_or(text);
         let (name, port) = match text.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
@@ -54,35 +54,36 @@ impl fmt::Display for Host {
     }
 }
 
-/// Whom to trust, and as who to appear.
+/// TLS client settings.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tls {
-    /// Without this file, the host's authorities count.
+    /// CA certificate file. `None` uses the system trust store.
     pub authority: Option<PathBuf>,
-    /// A certificate and its key.
+    /// Paths of the client certificate and key.
     pub own: Option<(PathBuf, PathBuf)>,
-    /// The name in the receiver's certificate, if it is not the host's.
+    /// Server name to verify, if different from the hostname.
     pub name: Option<String>,
     pub takes_any: bool,
-    /// Held while the files are read. So a file system that hangs keeps one thread, however often it is tried.
+    /// Held while reading the files, so that retries on a hung file system block only one thread.
     pub reading: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Tls {
-    /// Reads the files. That happens for each connection, so renewed certificates are used.
+    /// Loads the TLS configuration. Called for every connection so that renewed certificates are picked up.
     pub async fn config(&self) -> io::Result<Arc<ClientConfig>> {
         let (tls, turn) = (self.clone(), Arc::clone(&self.reading).lock_owned().await);
         let (tell, told) = tokio::sync::oneshot::channel();
-        // Not a thread of tokio's, for which the daemon's end would wait.
+        // Use a detached thread, since a Tokio thread would block daemon shutdown.
         std::thread::Builder::new().spawn(move || {
             let _turn = turn;
-            // Nobody listens if it has taken too long.
+            // The caller may have timed out.
             let _ = tell.send(tls.check_files().and_then(|()| tls.read().map_err(io::Error::other)));
         })?;
         told.await.map_err(io::Error::other)?
     }
 
-    /// A FIFO or a device would be read for ever. A file that is missing gets its error later.
+    /// Rejects oversized files, and FIFOs or devices that could be read forever. Missing files are reported
+    /// later.
     fn check_files(&self) -> io::Result<()> {
         let mut paths =
             self.authority.iter().chain(self.own.iter().flat_map(|(certificate, key)| [certificate, key]));
@@ -90,7 +91,7 @@ impl Tls {
             path.metadata().is_ok_and(|file| !file.is_file() || file.len() > MAX_CERT_FILE_BYTES)
         }) {
             Some(path) => Err(io::Error::other(format!(
-                "{} is no regular file of up to {} MiB",
+                "{} must be a regular file of at most {} MiB",
                 path.display(),
                 MAX_CERT_FILE_BYTES >> 20
             ))),
@@ -104,7 +105,7 @@ impl Tls {
     }
 }
 
-/// Where a receiver listens.
+/// A receiver's socket address.
 #[derive(Debug, Clone)]
 pub(crate) enum Address {
     Tcp(Host),
@@ -112,7 +113,7 @@ pub(crate) enum Address {
     Udp(Host),
     Unix(PathBuf),
     Unixgram(PathBuf),
-    /// The first of [`LOCAL_SYSLOG_PATHS`] that answers.
+    /// The first of [`LOCAL_SYSLOG_PATHS`] that accepts a connection.
     Local,
 }
 
@@ -147,7 +148,8 @@ impl Address {
                 let (name, socket) = (name.map_err(io::Error::other)?, tcp(host).await?);
                 let connector = TlsConnector::from(tls.config().await?);
                 let mut stream = Stream(Box::new(connector.connect(name, socket).await?));
-                // In TLS 1.3 a server refuses our certificate only after the handshake. Lines must not count as taken before.
+                // In TLS 1.3 the server rejects a client certificate after the handshake. Wait briefly so
+                // that no lines are wrongly counted as delivered.
                 stream.watch(Duration::from_millis(100)).await?;
                 return Ok(stream);
             }
@@ -178,7 +180,7 @@ async fn local() -> io::Result<Link> {
             return Ok(Link::Stream(Stream(Box::new(stream))));
         }
     }
-    Err(io::Error::new(io::ErrorKind::NotFound, "no syslog listens on this machine"))
+    Err(io::Error::new(io::ErrorKind::NotFound, "no local syslog daemon is listening"))
 }
 
 /// An open socket.
@@ -204,7 +206,7 @@ impl Link {
     }
 }
 
-/// 1 if a datagram was too large, and 0 if it was sent.
+/// Returns 1 if the datagram was too large and 0 if it was sent.
 fn lost(sent: io::Result<usize>) -> io::Result<u64> {
     match sent {
         Err(error) if Errno::from_io_error(&error) == Some(Errno::MSGSIZE) => Ok(1),
@@ -212,7 +214,7 @@ fn lost(sent: io::Result<usize>) -> io::Result<u64> {
     }
 }
 
-/// What bytes go over.
+/// A byte stream that exposes its underlying socket.
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {
     fn socket(&self) -> BorrowedFd<'_>;
 }
@@ -235,12 +237,12 @@ impl Socket for TlsStream<TcpStream> {
     }
 }
 
-/// A connection.
+/// A TCP, TLS or Unix stream connection.
 pub(crate) struct Stream(pub Box<dyn Socket>);
 
 impl Stream {
-    /// Sends bytes, and waits until the receiver's machine has confirmed all of them. What is only in our own socket would be
-    /// lost with the connection. There is no time limit: a receiver that goes on later would get the lines twice.
+    /// Sends bytes and waits until the peer has acknowledged them all, since data in the send buffer is lost
+    /// with the connection. Has no timeout, because resending to a slow receiver would duplicate lines.
     async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.watch(Duration::ZERO).await?;
         self.0.write_all(bytes).await?;
@@ -255,11 +257,12 @@ impl Stream {
             }
             pause = (pause * 2).min(Duration::from_millis(200));
         }
-        // A receiver that ends without reading empties the socket, too.
+        // The send buffer also empties if the receiver closes without reading, so check for errors.
         rustix::net::sockopt::socket_error(self.0.socket())?.map_err(io::Error::from)
     }
 
-    /// Waits for some time, and fails if the connection ends. These receivers have nothing to say.
+    /// Waits for `time`, failing if the connection closes. Incoming data is discarded because these protocols
+    /// have no responses.
     async fn watch(&mut self, time: Duration) -> io::Result<()> {
         let mut said = [0; 512];
         let heard = tokio::select! {
@@ -268,9 +271,9 @@ impl Stream {
             () = async { if !time.is_zero() { tokio::time::sleep(time).await } } => return Ok(()),
         };
         if heard == 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it has closed the connection"));
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "connection closed by the receiver"));
         }
-        // One that talks all the time must not keep us busy.
+        // Avoid spinning if the receiver sends data continuously.
         tokio::time::sleep(time).await;
         Ok(())
     }

@@ -6,7 +6,7 @@ pub(crate) fn length(length: usize) -> u32 {
     u32::try_from(length).unwrap_or(u32::MAX)
 }
 
-/// A string, with its bytes as they are. Receivers would take the type "binary" for something else than a text.
+/// Writes raw bytes with the `str` type, since receivers do not treat `bin` as text.
 pub(crate) fn string(out: &mut ByteBuf, text: &[u8]) {
     let _ = write_str_len(out, length(text.len()));
     out.as_mut_vec().extend_from_slice(text);

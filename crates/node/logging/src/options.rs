@@ -1,4 +1,4 @@
-//! The options of a log in the user's words. Each is taken once, and those that nobody takes are unknown.
+//! Parses `--log-opt` values. Each option is consumed once, and any left over are reported as unknown.
 
 use crate::error::{Error, Result, invalid};
 use flate2::Compression;
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The options that are not taken yet.
+/// The options that have not been consumed yet.
 pub(crate) struct Options<'a>(BTreeMap<&'a str, &'a str>);
 
 impl<'a> Options<'a> {
@@ -14,12 +14,12 @@ impl<'a> Options<'a> {
         Self(all.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect())
     }
 
-    /// The value as it is, even an empty one.
+    /// Consumes an option, including an empty value.
     pub fn raw(&mut self, key: &str) -> Option<&'a str> {
         self.0.remove(key)
     }
 
-    /// An empty value is none.
+    /// Consumes an option, treating an empty value as unset.
     pub fn text(&mut self, key: &str) -> Option<&'a str> {
         self.raw(key).filter(|value| !value.is_empty())
     }
@@ -32,7 +32,8 @@ impl<'a> Options<'a> {
         self.text(key).map(PathBuf::from)
     }
 
-    /// A value that must mean something. `expected` says what would be right.
+    /// Consumes an option and parses it with `meaning`. `expected` describes valid values in the error
+    /// message.
     pub fn read<T>(
         &mut self,
         key: &'static str,
@@ -43,7 +44,7 @@ impl<'a> Options<'a> {
         self.text(key).map(read).transpose()
     }
 
-    /// One of some words.
+    /// Consumes an option whose value must be one of `words`.
     pub fn word<T: Copy>(&mut self, key: &'static str, words: &[(&str, T)]) -> Result<Option<T>> {
         let names: Vec<&str> = words.iter().map(|(name, _)| *name).collect();
         let find = |text| words.iter().find(|(name, _)| *name == text).map(|(_, meaning)| *meaning);
@@ -59,14 +60,14 @@ impl<'a> Options<'a> {
     }
 
     pub fn count(&mut self, key: &'static str) -> Result<Option<u32>> {
-        self.read(key, "a whole number from 0", |text| text.parse().ok())
+        self.read(key, "a non-negative integer", |text| text.parse().ok())
     }
 
     pub fn duration(&mut self, key: &'static str) -> Result<Option<Duration>> {
         self.read(key, "a duration such as 1s", |text| gantry_model::duration::parse(text).ok())
     }
 
-    /// A level of zlib, where -1 is its default.
+    /// Consumes a zlib compression level, where -1 selects the default.
     pub fn level(&mut self, key: &'static str) -> Result<Option<Compression>> {
         self.read(key, "a number from -1 to 9", |text| match text {
             "-1" => Some(Compression::default()),
@@ -78,14 +79,14 @@ impl<'a> Options<'a> {
         self.0.clear();
     }
 
-    /// Refuses what is left.
+    /// Fails if any option was not consumed.
     pub fn finish(self, driver: &str) -> Result<()> {
         let unknown = |key: &str| Err(Error::Unknown { key: key.to_owned(), driver: driver.to_owned() });
         self.0.into_keys().next().map_or(Ok(()), unknown)
     }
 }
 
-/// The words that Docker takes for yes and no.
+/// Parses a boolean, accepting the same values as Docker.
 pub(crate) fn switch(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "1" | "t" | "true" => Some(true),

@@ -1,4 +1,4 @@
-//! The origin of lines: what a receiver may learn about their container, and the tag and attributes that follow from it.
+//! Container metadata for log drivers, and the tag and attributes derived from it.
 
 use crate::error::{Result, invalid};
 use gantry_model::template::Template;
@@ -7,55 +7,60 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// The most bytes of a tag, and of all attributes together. They are sent with each line.
+/// The tag and attributes are limited in size because they are sent with every line.
 const MAX_TAG_BYTES: usize = 4 << 10;
 const MAX_ATTRIBUTES_BYTES: usize = 64 << 10;
-/// The most bytes of a compiled pattern.
+/// Size limit of a compiled regular expression.
 const MAX_REGEX_BYTES: usize = 1 << 20;
 
-/// A container at its start. The names in JSON are those that templates and Docker's plug-ins know.
+/// Container metadata captured at start. The JSON field names match those used by tag templates and Docker
+/// logging plugins.
 ///
-/// It has no `Debug`, because options and variables hold secrets.
+/// Does not implement `Debug`, because options and environment variables may contain secrets.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// Name of the log driver.
     #[serde(rename = "Driver")]
     pub driver: String,
-    /// Its options.
+    /// Log driver options.
     #[serde(rename = "Config")]
     pub options: BTreeMap<String, String>,
-    /// The container's whole id.
+    /// Full container ID.
     #[serde(rename = "ContainerID")]
     pub id: String,
-    /// Its name, after a slash.
+    /// Container name with a leading slash.
     #[serde(rename = "ContainerName")]
     pub name: String,
-    /// Its program.
+    /// Executable of the container's main process.
     #[serde(rename = "ContainerEntrypoint")]
     pub program: String,
-    /// The program's arguments.
+    /// Arguments of the main process.
     #[serde(rename = "ContainerArgs")]
     pub arguments: Vec<String>,
-    /// The id of its image.
+    /// ID of the container's image.
     #[serde(rename = "ContainerImageID")]
     pub image_id: String,
-    /// Its image as the user named it.
+    /// Image reference as specified by the user.
     #[serde(rename = "ContainerImageName")]
     pub image: String,
-    /// When it was created.
+    /// Container creation time.
     #[serde(rename = "ContainerCreated")]
     pub created: Timestamp,
-    /// Its variables, each `NAME=value`.
+    /// Environment variables as `NAME=value`.
     #[serde(rename = "ContainerEnv")]
     pub env: Vec<String>,
-    /// Its labels.
+    /// Container labels.
     #[serde(rename = "ContainerLabels")]
     pub labels: BTreeMap<String, String>,
 }
 
 impl Origin {
-    /// The labels and variables that the options `labels`, `labels-regex`, `env` and `env-regex` name. A variable goes before
-    /// a label of the same name.
+    /// Returns the labels and environment variables selected by the `labels`, `labels-regex`, `env` and
+    /// `env-regex` options. A variable overrides a label with the same name.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a regular expression is invalid or the attributes exceed 64 KiB.
     pub fn attributes(&self) -> Result<BTreeMap<String, String>> {
         let labels = self.labels.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let variables = self.env.iter().filter_map(|variable| variable.split_once('='));
@@ -65,12 +70,12 @@ impl Origin {
             labels.filter(|(key, _)| is_label(key)).chain(variables.filter(|(key, _)| is_variable(key)));
         let all: BTreeMap<_, _> = chosen.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         if all.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > MAX_ATTRIBUTES_BYTES {
-            return Err(invalid("labels", "the chosen labels and variables have more than 64 KiB"));
+            return Err(invalid("labels", "the selected labels and environment variables exceed 64 KiB"));
         }
         Ok(all)
     }
 
-    /// Whether a name is in the list of one option, or matches the pattern of another.
+    /// Returns a predicate for names that are in the `list` option or match the `pattern` option.
     fn choice(&self, list: &str, pattern: &'static str) -> Result<impl Fn(&str) -> bool> {
         let compile = |text: &str| regex::RegexBuilder::new(text).size_limit(MAX_REGEX_BYTES).build();
         let regex = self.option(pattern).map(compile).transpose();
@@ -87,13 +92,13 @@ impl Origin {
     }
 
     pub(crate) fn template(&self) -> Result<Template> {
-        // In Go this is a method, whose argument changes the keys. Everybody gives it none.
+        // In Go this is a method that takes a key transformer, for which templates always pass nil.
         let text =
             self.option("tag").unwrap_or("{{.ID}}").replace(".ExtraAttributes nil", ".ExtraAttributes");
         Template::parse(&text).map_err(|error| invalid("tag", error.to_string()))
     }
 
-    /// The template of the option `tag`, filled in.
+    /// Renders the `tag` template.
     pub(crate) fn tag(&self) -> Result<String> {
         let mut fields = json!(self);
         let more = json!({
@@ -106,10 +111,14 @@ impl Origin {
         }
         fields["Config"].as_object_mut().map(|options| options.remove("splunk-token"));
         let tag = self.template()?.run(&fields).map_err(|error| invalid("tag", error.to_string()))?;
-        if tag.len() > MAX_TAG_BYTES { Err(invalid("tag", "it gives more than 4 KiB")) } else { Ok(tag) }
+        if tag.len() > MAX_TAG_BYTES {
+            Err(invalid("tag", "the rendered tag exceeds 4 KiB"))
+        } else {
+            Ok(tag)
+        }
     }
 
-    /// The container's name without the slash.
+    /// Returns the container name without the leading slash.
     pub fn plain_name(&self) -> &str {
         self.name.trim_start_matches('/')
     }
@@ -123,7 +132,7 @@ impl Origin {
     }
 }
 
-/// The first twelve characters. Of an image's id, `sha256:` counts among them, as with Docker.
+/// Truncates an ID to 12 characters. As in Docker, this includes the `sha256:` prefix of an image ID.
 pub(crate) fn short(id: &str) -> &str {
     id.get(..12).unwrap_or(id)
 }

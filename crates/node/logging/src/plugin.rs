@@ -1,4 +1,5 @@
-//! Log plug-ins: `LogDriver.StartLogging` names a FIFO, into which each line goes as a protobuf message after its length.
+//! Logging plugins. Lines are written as length-prefixed protobuf messages to the FIFO passed to
+//! `LogDriver.StartLogging`.
 
 mod reader;
 
@@ -37,7 +38,7 @@ struct PartialMetadata {
     ordinal: u32,
 }
 
-/// The plug-in judges its options itself, at the container's start.
+/// Configures a plugin driver. The plugin validates its own options when the container starts.
 pub(crate) fn driver(options: &mut Options<'_>, about: &Metadata<'_>) -> Result<Driver> {
     options.take_all();
     let info = info(about.origin);
@@ -46,7 +47,7 @@ pub(crate) fn driver(options: &mut Options<'_>, about: &Metadata<'_>) -> Result<
     Ok(Driver { format: Box::new(Protobuf), route: Route::Plugin(target), needs_receiver: None })
 }
 
-/// What a plug-in is told about a container.
+/// Builds the `Info` object of plugin requests.
 fn info(origin: &Origin) -> Value {
     let mut info = json!(origin);
     info.as_object_mut().map(|fields| fields.remove("Driver"));

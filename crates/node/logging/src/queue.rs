@@ -1,6 +1,6 @@
-//! The reading end of a queue, and its cursor: the place up to which the receiver has everything.
+//! The queue reader and its cursor, which marks the end of the delivered records.
 //!
-//! The cursor is written after each batch. So a daemon that is killed sends one batch twice at worst, and leaves none out.
+//! The cursor is saved after each batch, so a daemon crash repeats at most one batch and never skips any.
 
 use gantry_runtime::monitor::queue::{Header, WAKEUP_FIFO, record, segment, segments};
 use std::fs::{self, File};
@@ -9,38 +9,40 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use tokio::net::unix::pipe;
 
-/// Name of the file with the number of a segment and an offset in it (u64 LE each).
+/// File that stores the segment number and offset as two little-endian `u64` values.
 const CURSOR_FILE: &str = "cursor";
-/// Bytes of one read. Any record fits.
+/// Read size in bytes. Large enough for any record.
 const CHUNK_SIZE: usize = 128 << 10;
 
-/// Reads the records of a queue. It holds no descriptor between two calls, because thousands may wait for one receiver.
+/// Reads queue records. Keeps no files open between calls, because thousands of queues may be stalled on one
+/// receiver.
 pub(crate) struct Reader {
     dir: PathBuf,
-    /// The number of a segment, and the offset of the next record in it.
+    /// Segment number and offset of the next record.
     position: (u64, u64),
 }
 
 impl Reader {
-    /// Goes on at the cursor. Without one, at the oldest record.
+    /// Opens a queue at the saved cursor, or at the oldest record if there is none.
     pub fn open(dir: &Path) -> Reader {
         let saved = fs::read(dir.join(CURSOR_FILE)).unwrap_or_default();
         let position = match saved.as_chunks::<8>().0 {
             [number, offset] => (u64::from_le_bytes(*number), u64::from_le_bytes(*offset)),
             _ => (0, 0),
         };
-        // After a power failure the cursor may be newer than the segments. A monitor would then use its number again.
+        // After a power failure, the cursor may point past the surviving segments, at a number that the
+        // monitor will reuse.
         let length = segment(dir, position.0).metadata().map(|data| data.len());
         let position = length.map_or((0, 0), |length| (position.0, position.1.min(length)));
         Reader { dir: dir.to_owned(), position }
     }
 
-    /// Hands out the next records, as long as `take` returns true. Returns false at the present end of the queue.
+    /// Passes records to `take` until it returns false. Returns false if no records are available.
     ///
-    /// All records of earlier calls must be dealt with, because their segments are removed.
+    /// Records from earlier calls must be fully processed, because their segments are deleted.
     pub fn read(&mut self, mut take: impl FnMut(Header, &[u8]) -> bool) -> io::Result<bool> {
         loop {
-            // If there is a later segment, it existed before this read. So an end of the present one is final.
+            // List segments before reading: EOF is final only if a later segment already existed.
             let mut left = segments(&self.dir)?.into_iter();
             let Some(oldest) = left.next() else { return Ok(false) };
             if oldest > self.position.0 {
@@ -81,7 +83,7 @@ impl Reader {
         }
     }
 
-    /// Remembers that all records so far are dealt with.
+    /// Saves the cursor, marking all records read so far as processed.
     pub fn commit(&self) -> io::Result<()> {
         let mut options = File::options();
         let file =
@@ -90,7 +92,8 @@ impl Reader {
     }
 }
 
-/// Waits until the monitor has rung since the last call. The bell is open only meanwhile, so a busy monitor wakes nobody.
+/// Waits until the monitor has written to the wakeup FIFO since the last call. The FIFO is only open while
+/// waiting, so a busy monitor causes no extra wakeups.
 pub(crate) async fn wait_for_wakeup(dir: &Path) -> io::Result<()> {
     let bell = pipe::OpenOptions::new().read_write(true).open_receiver(dir.join(WAKEUP_FIFO))?;
     bell.readable().await?;

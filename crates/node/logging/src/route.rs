@@ -1,4 +1,4 @@
-//! Routes: how batches get to a receiver, and what it does to confirm them.
+//! Transports that send batches to a receiver and confirm their delivery.
 
 mod acknowledged;
 mod collector;
@@ -17,22 +17,22 @@ use tokio::io::AsyncWriteExt;
 
 /// How long a receiver may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long it may take for a batch, if its protocol has answers.
+/// Timeout for the response to a batch, in protocols that have responses.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// See the module's text.
+/// A transport and its destination.
 pub(crate) enum Route {
-    /// Only its kernel confirms.
+    /// A socket without application-level acknowledgments.
     Plain(Address),
-    /// It answers as fluentd does.
+    /// A stream socket with Fluentd acknowledgments.
     Acknowledged(Address),
-    /// It is Splunk's event collector.
+    /// A Splunk HTTP Event Collector.
     Collector(Collector),
-    /// It reads a FIFO.
+    /// A logging plugin that reads from a FIFO.
     Plugin(Target),
 }
 
-/// A route that is open.
+/// An open connection for a [`Route`].
 pub(crate) enum Connection {
     Plain(Link),
     Acknowledged(Stream),
@@ -41,7 +41,7 @@ pub(crate) enum Connection {
 }
 
 impl Route {
-    /// The socket's address. A plugin has none.
+    /// Returns the socket address, or `None` for a plugin.
     fn address(&self) -> Option<&Address> {
         match self {
             Route::Plain(address) | Route::Acknowledged(address) => Some(address),
@@ -50,19 +50,19 @@ impl Route {
         }
     }
 
-    /// How long lines may gather before they are sent. A batch costs far less than its lines one by one.
+    /// Returns how long to accumulate lines before sending, since batches are much cheaper than single lines.
     pub fn batch_delay(&self) -> Duration {
         Duration::from_millis(if matches!(self, Route::Collector(_)) { 250 } else { 10 })
     }
 
-    /// Refuses the start of a container whose lines could never be delivered, or, with `needs_receiver`, not now. Returns the
-    /// connection if it has made one.
+    /// Checks the route before a container starts, and returns the connection if one was opened. Always fails
+    /// on permanent errors, and with `needs_receiver` also if the receiver is unreachable.
     pub async fn begin(&self, plugins: &Plugins, needs_receiver: bool) -> Result<Option<Connection>> {
         if let Some(Address::Tls(_, tls)) = self.address() {
             within(CONNECT_TIMEOUT, tls.config()).await.map_err(self.failed("set up TLS for"))?;
         }
         match self {
-            // A plug-in hears of each container, and may refuse its options.
+            // Plugins must be notified of every container and may reject its options.
             Route::Plugin(_) if !needs_receiver => match self.connect(plugins).await {
                 Err(Error::Plugin(error)) if error.is_refusal() => Err(error.into()),
                 Err(error @ Error::Plugin(gantry_plugin::Error::OtherKind { .. })) => Err(error),
@@ -102,7 +102,7 @@ impl Route {
         sent.map_err(self.failed("send to"))
     }
 
-    /// Says goodbye. Receivers complain about TLS that ends without that.
+    /// Closes the connection gracefully. Receivers report an error if TLS ends without `close_notify`.
     pub async fn close(&self, plugins: &Plugins, connection: Option<Connection>) {
         if let Route::Plugin(target) = self {
             target.stop(plugins).await;
@@ -110,7 +110,7 @@ impl Route {
         if let Some(Connection::Plain(Link::Stream(mut stream)) | Connection::Acknowledged(mut stream)) =
             connection
         {
-            // What is sent is confirmed, so a failure costs nothing.
+            // All sent data is already confirmed, so errors can be ignored.
             let _ = within(Duration::from_secs(1), stream.0.shutdown()).await;
         }
     }
@@ -127,6 +127,6 @@ impl Route {
 
 async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let silent =
-        |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {} s", limit.as_secs()));
+        |_| io::Error::new(io::ErrorKind::TimedOut, format!("no response within {}s", limit.as_secs()));
     tokio::time::timeout(limit, work).await.map_err(silent)?
 }

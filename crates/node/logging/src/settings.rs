@@ -1,4 +1,4 @@
-//! The settings of a log: selects the driver by name, and parses the options that all drivers share.
+//! Selects a log driver by name and parses the options common to all drivers.
 
 use crate::driver::{Driver, Metadata};
 use crate::error::Result;
@@ -8,7 +8,7 @@ use crate::{fluentd, gelf, journald, plugin, splunk, syslog};
 use gantry_runtime::monitor::WhenFull;
 use std::collections::BTreeMap;
 
-/// Bytes that may wait for a receiver. They wait on the disk, so this is more than Docker's megabyte.
+/// Default queue size in bytes. Larger than Docker's 1 MB because the queue is on disk.
 const DEFAULT_BUFFER: u64 = 64 << 20;
 
 /// Options that are read elsewhere: by [`Origin`], and by the engine for the cache.
@@ -24,7 +24,7 @@ const COMMON_OPTIONS: [&str; 9] = [
     "cache-compress",
 ];
 
-/// All that the options of a log say.
+/// A fully parsed log configuration.
 pub(crate) struct LogSettings {
     pub driver: Driver,
     pub limit: u64,
@@ -62,7 +62,12 @@ impl LogSettings {
     }
 }
 
-/// Refuses options that a driver can't use. It neither reads files nor asks the receiver.
+/// Validates a driver's options without reading certificate files or contacting the receiver.
+///
+/// # Errors
+///
+/// Returns [`crate::Error::Unknown`], [`crate::Error::Missing`] or [`crate::Error::Invalid`] for the first
+/// offending option.
 pub fn check(driver: &str, options: &BTreeMap<String, String>) -> Result<()> {
     let origin = Origin { driver: driver.to_owned(), options: options.clone(), ..Origin::default() };
     origin.template()?;

@@ -1,4 +1,4 @@
-//! The driver `splunk`: events in JSON for Splunk's HTTP Event Collector, one request for each batch.
+//! The `splunk` driver. Sends JSON events to a Splunk HTTP Event Collector, one request per batch.
 
 use crate::driver::{Driver, Metadata};
 use crate::error::{Result, invalid};
@@ -14,7 +14,7 @@ use serde_json::json;
 enum Style {
     /// The event is an object, with the line as a string.
     Inline,
-    /// The same, but a line that is JSON stands there as it is.
+    /// Like `Inline`, but a line that is valid JSON is embedded as is.
     Json,
     /// The event is a string: tag, attributes, line.
     Raw,
@@ -31,7 +31,7 @@ pub(crate) fn driver(options: &mut Options<'_>, about: &Metadata<'_>) -> Result<
             options.text(&format!("splunk-{key}")).map(|value| format!(r#""{key}":{},"#, json!(value))),
         );
     }
-    // Only here an empty tag means none.
+    // Unlike in other drivers, an empty `tag` option disables the tag.
     let is_untagged = about.origin.options.get("tag").is_some_and(String::is_empty);
     let tag = Some(&about.tag).filter(|tag| !is_untagged && !tag.is_empty());
     let mut about_line = String::new();
@@ -60,11 +60,12 @@ fn collector(options: &mut Options<'_>) -> Result<Collector> {
         Some(("https", rest)) => Host::parse(rest, Some(443)).map(|host| (rest, Address::Tls(host, tls))),
         _ => None,
     };
-    // The values are not shown: both may hold a secret.
+    // Omit the URL and token from errors, since both may contain secrets.
     let (host, address) =
         found.ok_or_else(|| invalid("splunk-url", "expected http[s]://host[:port] without a path"))?;
     let token = options.required("splunk-token")?.to_owned();
-    HeaderValue::from_str(&token).map_err(|_| invalid("splunk-token", "it has a control character"))?;
+    HeaderValue::from_str(&token)
+        .map_err(|_| invalid("splunk-token", "must not contain control characters"))?;
     let level = options.level("splunk-gzip-level")?.unwrap_or_default();
     Ok(Collector {
         address,
@@ -77,15 +78,15 @@ fn collector(options: &mut Options<'_>) -> Result<Collector> {
 
 struct Events {
     style: Style,
-    /// The beginning of each message.
+    /// JSON prefix common to all messages.
     head: String,
-    /// Tag and attributes, as the style has them.
+    /// Tag and attributes, preformatted for `style`.
     about_line: String,
 }
 
 impl Format for Events {
     fn encode(&mut self, line: &Line<'_>, batch: &mut Batch) {
-        // The collector refuses a whole batch for one blank event.
+        // A single blank event makes the collector reject the whole batch.
         if self.style == Style::Raw && String::from_utf8_lossy(line.text).trim().is_empty() {
             return;
         }

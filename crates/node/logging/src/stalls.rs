@@ -1,4 +1,5 @@
-//! Stalls: the containers whose lines can't be delivered now. An event tells that once, and this tells whoever looks later.
+//! Tracks containers whose log delivery is failing. The failure event fires only once, so this state is kept
+//! for later queries.
 
 use crate::origin::Origin;
 use jiff::Timestamp;
@@ -6,7 +7,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The most reasons that are told. Each container may have a receiver of its own.
+/// Maximum number of warnings, since every container may have a different receiver.
 const MAX_REASONS: usize = 10;
 
 struct Stall {
@@ -15,24 +16,24 @@ struct Stall {
     reason: String,
 }
 
-/// See the module's text. Cloning is cheap.
+/// Stalled deliveries by container ID. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct Stalls(Arc<Mutex<BTreeMap<String, Stall>>>);
 
 impl Stalls {
-    /// A try has failed for this reason.
+    /// Records a failed delivery attempt.
     pub fn record(&self, origin: &Origin, reason: String) {
         let mut all = self.by_id();
         let since = all.get(&origin.id).map_or_else(Timestamp::now, |stall| stall.since);
         all.insert(origin.id.clone(), Stall { name: origin.plain_name().to_owned(), since, reason });
     }
 
-    /// The lines are delivered, or given up.
+    /// Clears a stall after the lines were delivered or dropped.
     pub fn end(&self, origin: &Origin) {
         self.by_id().remove(&origin.id);
     }
 
-    /// One sentence for each reason. It names the container that has waited longest.
+    /// Returns one warning per failure reason, naming the container that has been stalled longest.
     pub fn warnings(&self) -> Vec<String> {
         let (all, mut by_reason) = (self.by_id(), BTreeMap::<&str, Vec<&Stall>>::new());
         all.values().for_each(|stall| by_reason.entry(&stall.reason).or_default().push(stall));
@@ -41,7 +42,7 @@ impl Stalls {
             let others =
                 if stalls.len() > 1 { format!(" and {} more", stalls.len() - 1) } else { String::new() };
             Some(format!(
-                "Log lines wait for their receiver since {since:.0} (container {name}{others}): {reason}"
+                "Log delivery has been stalled since {since:.0} (container {name}{others}): {reason}"
             ))
         };
         by_reason.values().filter_map(sentence).take(MAX_REASONS).collect()

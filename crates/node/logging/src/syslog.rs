@@ -1,4 +1,4 @@
-//! The driver `syslog`: RFC 3164 and RFC 5424, over any kind of socket.
+//! The `syslog` driver (RFC 3164 and RFC 5424), over UDP, TCP, TLS or Unix sockets.
 
 use crate::driver::{Driver, Metadata};
 use crate::error::{Result, invalid};
@@ -13,13 +13,14 @@ use std::io::Write;
 
 const PORT: u16 = 514;
 const DAEMON: u8 = 3;
-/// The facilities from 0 on (RFC 5424, 6.2.1). 12 to 15 have only numbers, and 16 to 23 are `local0` to `local7`.
+/// Facility names indexed by code (RFC 5424, section 6.2.1). Codes 12 to 15 are unnamed, and 16 to 23 are
+/// `local0` to `local7`.
 const FACILITIES: [&str; 12] =
     ["kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Style {
-    /// As syslog(3) writes to the local socket: without the host.
+    /// The format that syslog(3) uses on the local socket, which omits the hostname.
     Local,
     Rfc3164,
     Rfc5424,
@@ -60,9 +61,9 @@ fn tls(options: &mut Options<'_>) -> Result<Tls> {
     let own = match (options.path("syslog-tls-cert"), options.path("syslog-tls-key")) {
         (Some(certificate), Some(key)) => Some((certificate, key)),
         (None, None) => None,
-        _ => return Err(invalid("syslog-tls-cert", "it goes together with syslog-tls-key")),
+        _ => return Err(invalid("syslog-tls-cert", "must be set together with syslog-tls-key")),
     };
-    // Docker skips the check whatever the value is. Here, "false" means what it says.
+    // Docker skips verification for any value of this option. We honor "false".
     let takes_any =
         options.raw("syslog-tls-skip-verify").is_some_and(|text| crate::options::switch(text) != Some(false));
     Ok(Tls { authority: options.path("syslog-tls-ca-cert"), own, takes_any, ..Tls::default() })
@@ -87,7 +88,7 @@ fn facility(text: &str) -> Option<u8> {
     named.or(local).or(text.parse().ok().filter(|number| *number < 24))
 }
 
-/// The old format has no zone, so receivers take its times for local ones.
+/// Returns the local time zone. RFC 3164 timestamps have no zone, so receivers assume local time.
 fn local_zone() -> TimeZone {
     let named = std::env::var("TZ").ok().and_then(|name| TimeZone::get(name.trim_start_matches(':')).ok());
     named
@@ -97,17 +98,17 @@ fn local_zone() -> TimeZone {
 
 struct Syslog {
     style: Style,
-    /// What stands before the time, for each stream.
+    /// Header text before the timestamp, per stream.
     priorities: [String; 2],
-    /// What stands between the time and the text.
+    /// Header text between the timestamp and the message.
     sender: String,
-    /// Whether each message follows its length (RFC 5425, 4.3).
+    /// Whether to use octet-counting framing (RFC 5425, section 4.3).
     is_counted: bool,
     zone: TimeZone,
     clock: Option<TimestampCache>,
 }
 
-/// A second in words. Many lines share one.
+/// A formatted timestamp, reused for all lines within the same second.
 struct TimestampCache {
     second: i64,
     time: String,

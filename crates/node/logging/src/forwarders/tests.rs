@@ -1,4 +1,4 @@
-//! The life of a queue, with sockets of the test as receivers.
+//! Queue lifecycle tests with local sockets as receivers.
 
 use super::*;
 use crate::forwarder::Report;
@@ -29,7 +29,7 @@ impl Fixture {
         UnixListener::bind(self.dir.path().join("socket")).unwrap()
     }
 
-    /// Runs a container that writes these lines.
+    /// Simulates a container that writes `lines`.
     async fn run(&self, driver: &str, options: &str, lines: &[&str]) {
         self.run_as("first", driver, options, lines).await;
     }
@@ -64,7 +64,7 @@ async fn lines_that_a_receiver_has_not_read_at_its_end_are_sent_again_before_tho
     bench.run("syslog", "", &["two\n"]).await;
     drop(deaf);
     assert!(
-        matches!(bench.report().await, Report::Failed(reason) if reason.starts_with("send to log receiver /"))
+        matches!(bench.report().await, Report::Failed(reason) if reason.starts_with("failed to send to log receiver /"))
     );
     let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
     for wanted in [": one", ": two"] {
@@ -83,7 +83,7 @@ async fn a_receiver_that_confirms_something_else_has_failed() {
     liar.read_u8().await.unwrap();
     liar.write_all(&[b'x'; 1000]).await.unwrap();
     assert!(
-        matches!(bench.report().await, Report::Failed(reason) if reason.contains("confirmed something else"))
+        matches!(bench.report().await, Report::Failed(reason) if reason.contains("unexpected acknowledgment"))
     );
 }
 

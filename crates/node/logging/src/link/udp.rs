@@ -1,5 +1,5 @@
-//! UDP to a receiver. Each line is a datagram, and nearly all of its cost is the kernel's. So a batch goes there in few calls
-//! and few packets.
+//! UDP transport. Each line is a datagram whose cost is mostly in the kernel, so sends are batched and use
+//! generic segmentation offload (GSO).
 
 use super::{Host, lost};
 use crate::line::Batch;
@@ -10,23 +10,25 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-/// The most trains of one call. It keeps its thread for a millisecond or two.
+/// Maximum GSO batches per system call, which then takes 1 to 2 ms.
 const MAX_GSO_BATCHES: usize = 256;
-/// The most datagrams of a train. Linux takes 64, and 64 KiB in all.
+/// Maximum datagrams per GSO batch. Linux allows 64 segments and 64 KiB in total.
 const MAX_GSO_SEGMENTS: usize = 50;
-/// The longest datagram of a train, which must fit the path whole. Every path of IPv6 has room for this one.
+/// Maximum GSO segment size. Segments cannot be fragmented, and this size fits the minimum IPv6 MTU.
 const MAX_SEGMENT_BYTES: usize = 1232;
-/// How long a full socket is left alone.
+/// Retry delay when the send buffer is full.
 const FULL_SOCKET_BACKOFF: Duration = Duration::from_millis(1);
 
-/// A connected socket. tokio does not know it, because the kernel would wake a thread of tokio's for each datagram that leaves.
+/// A connected UDP socket. Not registered with Tokio, because every sent datagram would wake a runtime
+/// thread.
 pub(crate) struct Udp(UdpSocket);
 
 impl Udp {
-    /// No answer tells which address of a name is right. Most receivers listen on IPv4 only, so that goes first.
+    /// Connects to `host`, preferring IPv4. UDP gives no feedback on which address works, and most receivers
+    /// listen only on IPv4.
     pub async fn connect(host: &Host) -> io::Result<Udp> {
         let found = tokio::net::lookup_host((host.0.as_str(), host.1)).await?.min_by_key(SocketAddr::is_ipv6);
-        let target = found.ok_or_else(|| io::Error::other("the name has no address"))?;
+        let target = found.ok_or_else(|| io::Error::other("the hostname did not resolve to any address"))?;
         let own: SocketAddr = if target.is_ipv4() {
             (Ipv4Addr::UNSPECIFIED, 0).into()
         } else {
@@ -47,8 +49,8 @@ impl Udp {
                 Err(error) if Errno::from_io_error(&error) == Some(Errno::CONNREFUSED) => return Err(error),
                 other => other.unwrap_or(0),
             };
-            // The call does not tell what has stopped it: a full socket, a closed port, a device that takes no trains. Single
-            // datagrams find that out, or get through.
+            // A partial send does not report its cause (full buffer, closed port, no GSO support). Sending
+            // datagrams individually either succeeds or reveals it.
             if let Some(train) = group.get(done) {
                 too_large += self.send_singly(train).await?;
                 done += 1;
@@ -75,13 +77,13 @@ impl Udp {
         Ok(too_large)
     }
 
-    /// The kernel hears of a closed port only after a datagram has gone there.
+    /// Returns any pending socket error. A closed port is only detected after a datagram has been sent to it.
     fn check_refused(&self) -> io::Result<()> {
         self.0.take_error()?.map_or(Ok(()), Err)
     }
 }
 
-/// Joins messages of one length that follow each other, and a shorter one after them.
+/// Groups consecutive messages of equal length into GSO batches. The last message of a batch may be shorter.
 fn gso_batches(batch: &Batch) -> Vec<GsoBatch<'_>> {
     let (mut lengths, mut rest) = (batch.messages().map(<[u8]>::len).peekable(), batch.bytes.as_slice());
     let mut all = Vec::new();
@@ -117,7 +119,7 @@ mod tests {
         (Udp::connect(&host).await.unwrap(), receiver)
     }
 
-    /// Needs root for the receiver's buffer.
+    /// Requires root to enlarge the receive buffer.
     #[tokio::test]
     async fn each_datagram_arrives_once_and_in_order_around_one_that_is_too_large() {
         for place in [0, 7, MAX_GSO_BATCHES, MAX_GSO_BATCHES + 7] {

@@ -1,4 +1,4 @@
-//! Reading a log back from its plug-in: `LogDriver.ReadLogs` answers with messages like those of the FIFO.
+//! Reads logs back from a plugin. `LogDriver.ReadLogs` responses use the same framing as the FIFO.
 
 use super::{Entry, info};
 use crate::origin::Origin;
@@ -10,9 +10,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// The most bytes of a message. Lines are sent in pieces of 16 KiB, but a plug-in may have put them together.
+/// Maximum message size. Lines are sent in 16 KiB fragments, but a plugin may reassemble them.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
-/// Go's word for no time.
+/// Go's zero `time.Time`, which means unset.
 const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 
 #[derive(Default, Deserialize)]
@@ -27,38 +27,43 @@ struct Capability {
     read_logs: bool,
 }
 
-/// The part of a log that is wanted.
+/// Selects the log lines to read.
 #[derive(Debug, Clone, Copy)]
 pub struct Selection {
-    /// No lines before this time.
+    /// Earliest timestamp to include.
     pub since: Option<Timestamp>,
-    /// No lines after this time.
+    /// Latest timestamp to include.
     pub until: Option<Timestamp>,
-    /// Only so many of the last lines.
+    /// Number of lines to read from the end of the log. `None` reads all lines.
     pub tail: Option<usize>,
-    /// Whether new lines follow, until the plug-in hears of the container's end.
+    /// Whether to stream new lines until the plugin is notified that the container has exited.
     pub follow: bool,
 }
 
-/// A line with its newline, or a piece of one.
+/// A log line or fragment returned by a plugin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredLine {
-    /// Whether it was written to standard error.
+    /// Whether the line was written to standard error.
     pub is_stderr: bool,
-    /// When that was.
+    /// Time at which the line was written.
     pub time: Timestamp,
-    /// Its text.
+    /// Message bytes, including the newline if the line is complete.
     pub bytes: Bytes,
 }
 
-/// A plug-in that keeps the log of a container.
+/// A logging plugin from which a container's log can be read.
 pub struct Store {
     plugin: Plugin,
     info: Value,
 }
 
 impl Store {
-    /// The container's plug-in; `None` if its driver is built in, or can't read.
+    /// Looks up a container's logging plugin. Returns `None` if the driver is built in or does not support
+    /// reading.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the plugin cannot be found or its `LogDriver.Capabilities` call fails.
     pub async fn for_origin(origin: &Origin, plugins: &Plugins) -> Result<Option<Store>> {
         if crate::NAMES.contains(&origin.driver.as_str()) {
             return Ok(None);
@@ -70,7 +75,11 @@ impl Store {
         }
     }
 
-    /// Asks for lines. A plug-in that follows may answer only with the first of them.
+    /// Requests log lines. When following, the plugin may not respond until the first line is available.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the plugin is unreachable, times out or rejects the request.
     pub async fn read(&self, selection: Selection) -> Result<Entries> {
         let Selection { since, until, tail, follow } = selection;
         let [since, until] =
@@ -84,14 +93,18 @@ impl Store {
     }
 }
 
-/// The lines that a plug-in sends.
+/// A stream of log lines from a plugin.
 pub struct Entries {
     stream: Stream,
     rest: BytesMut,
 }
 
 impl Entries {
-    /// The next one; `None` at the end.
+    /// Returns the next line, or `None` at the end of the stream.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the connection is lost or a message is malformed, truncated or larger than 1 MiB.
     pub async fn next(&mut self) -> Result<Option<StoredLine>> {
         loop {
             if let Some(stored) = take(&mut self.rest).map_err(|reason| self.stream.invalid(reason))? {
@@ -100,7 +113,7 @@ impl Entries {
             match self.stream.next().await? {
                 Some(bytes) => self.rest.extend_from_slice(&bytes),
                 None if self.rest.is_empty() => return Ok(None),
-                None => return Err(self.stream.invalid("it ends within a message")),
+                None => return Err(self.stream.invalid("the stream ended in the middle of a message")),
             }
         }
     }
@@ -109,13 +122,13 @@ impl Entries {
 /// An invalid message from the plugin.
 #[derive(Debug, thiserror::Error)]
 enum MessageError {
-    #[error("a message has {0} bytes")]
+    #[error("message too large ({0} bytes)")]
     TooLarge(usize),
     #[error(transparent)]
     Decode(#[from] prost::DecodeError),
 }
 
-/// Takes the first message, if it is whole.
+/// Removes and decodes the first message in `rest`, if it is complete.
 fn take(rest: &mut BytesMut) -> Result<Option<StoredLine>, MessageError> {
     let Some(length) = rest.first_chunk().map(|head| u32::from_be_bytes(*head) as usize) else {
         return Ok(None);
@@ -126,7 +139,7 @@ fn take(rest: &mut BytesMut) -> Result<Option<StoredLine>, MessageError> {
     let Some(message) = rest.get(4..4 + length) else { return Ok(None) };
     let mut entry = Entry::decode(message)?;
     rest.advance(4 + length);
-    // Lines go to a plug-in without their newline. Some give them back with one.
+    // Lines are sent without a newline, but some plugins add one when returning them.
     if entry.piece.map_or(!entry.partial, |piece| piece.last) && !entry.line.ends_with(b"\n") {
         entry.line.push(b'\n');
     }

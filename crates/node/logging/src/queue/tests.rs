@@ -1,4 +1,4 @@
-//! Both ends of a queue together.
+//! Tests of the queue writer and reader together.
 
 use super::*;
 use gantry_runtime::monitor::queue::{Kind, Queue};
@@ -74,7 +74,7 @@ fn the_next_reader_goes_on_at_the_cursor_and_past_what_a_crash_has_damaged() {
     write(&mut writer(dir, WhenFull::Drop), 5..6);
     let mut second = Reader::open(dir);
     assert_eq!(drain(&mut second), lines(1..6));
-    // The cursor has reached the disk, and its segment has not.
+    // Simulate a power failure that persisted the cursor but not its segment.
     second.commit().unwrap();
     fs::remove_file(segment(dir, second.position.0)).unwrap();
     let mut third = Reader::open(dir);

@@ -1,4 +1,4 @@
-//! Delivery with acknowledgements, as in fluentd's forward protocol.
+//! Acknowledged delivery using the Fluentd Forward protocol.
 
 use crate::line::{Batch, unique_id};
 use crate::link::Stream;
@@ -7,11 +7,12 @@ use rmp::encode::{ByteBuf, write_map_len};
 use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Sends a batch whose last message asks for an answer. A receiver works in order, so that confirms all of them.
+/// Sends a batch and requests an ack for its last message. Receivers process messages in order, so this
+/// confirms the whole batch.
 pub(super) async fn send(stream: &mut Stream, batch: &Batch) -> io::Result<()> {
-    // The last byte is the empty options of the last message.
+    // Strip the last message's empty options map (one byte) so that it can be replaced.
     let Some((_, messages)) = batch.bytes.split_last() else { return Ok(()) };
-    // Base64 of 18 bytes, as far as a receiver can tell.
+    // 24 hex digits are also valid Base64 for 18 bytes.
     let chunk = &unique_id()[..24];
     let map = |key: &str| {
         let mut out = ByteBuf::new();
@@ -22,11 +23,11 @@ pub(super) async fn send(stream: &mut Stream, batch: &Batch) -> io::Result<()> {
     stream.0.write_all(messages).await?;
     stream.0.write_all(&map("chunk")).await?;
     stream.0.flush().await?;
-    // Receivers choose among several ways to write the map, so the answer is read up to the id.
+    // The ack map has several valid encodings, so read until the chunk ID appears.
     let mut answer = Vec::new();
     while !answer.ends_with(chunk.as_bytes()) {
         if answer.len() > 2 * map("ack").len() {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "it has confirmed something else"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected acknowledgment"));
         }
         answer.push(stream.0.read_u8().await?);
     }

@@ -16,18 +16,18 @@ use tokio_util::task::AbortOnDropHandle;
 
 const PATH: &str = "/services/collector/event/1.0";
 const SCHEME: &str = "Splunk ";
-/// The most bytes of an answer that are read, and the most characters of it in an error.
+/// Maximum size of a response body.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const MAX_ERROR_CHARS: usize = 200;
 
-/// A collector, and how to talk to it.
+/// Connection settings for an HTTP Event Collector.
 #[derive(Clone)]
 pub(crate) struct Collector {
     pub address: Address,
     pub host: String,
     pub token: String,
     pub gzip: Option<Compression>,
-    /// A collector that confirms indexing wants the name of a channel.
+    /// Whether to send a channel ID, which indexer acknowledgment requires.
     pub has_channel: bool,
 }
 
@@ -39,7 +39,7 @@ impl Collector {
         Ok(Client { collector: self.clone(), requests, _connection })
     }
 
-    /// Asks whether it is a collector, on a connection of its own.
+    /// Verifies the endpoint with an OPTIONS request on a separate connection.
     pub async fn verify(&self) -> io::Result<()> {
         let mut client = self.connect().await?;
         let answer = client.ask(Request::builder().method(Method::OPTIONS), Vec::new()).await?;
@@ -47,20 +47,21 @@ impl Collector {
     }
 }
 
-/// What a collector has said to a request.
 struct CollectorResponse {
     status: StatusCode,
     text: Bytes,
 }
 
 impl CollectorResponse {
-    /// The place of an event among so many that is refused for its own content. A wrong token or index may be mended.
+    /// Returns the index of the event that was rejected for its content, out of `count` sent. Token and index
+    /// errors do not qualify, since they can be fixed.
     fn bad_event(&self, count: usize) -> Option<usize> {
         if self.status == StatusCode::PAYLOAD_TOO_LARGE {
             return (count == 1).then_some(0);
         }
         let said: serde_json::Value = serde_json::from_slice(&self.text).ok()?;
-        // Invalid data, no event, a blank event, wrong fields ("Troubleshoot HTTP Event Collector" in Splunk's manual).
+        // Codes for invalid data, missing event, blank event and invalid fields (see Splunk's "Troubleshoot
+        // HTTP Event Collector").
         let is_bad =
             self.status == StatusCode::BAD_REQUEST && matches!(said["code"].as_u64()?, 6 | 12 | 13 | 15);
         usize::try_from(said["invalid-event-number"].as_u64()?).ok().filter(|place| is_bad && *place < count)
@@ -75,7 +76,8 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Sends events. Returns how many of them the collector will never take, which must not hold up the others.
+    /// Sends a batch, skipping permanently rejected events so that they do not block the rest. Returns the
+    /// number skipped.
     pub async fn send(&mut self, batch: &Batch) -> io::Result<u64> {
         let events: Vec<&[u8]> = batch.messages().collect();
         let (mut rest, mut most, mut refused) = (events.as_slice(), events.len(), 0);
@@ -83,12 +85,12 @@ impl Client {
             let part = &rest[..rest.len().min(most)];
             let answer = within(RESPONSE_TIMEOUT, self.post(part.concat())).await?;
             match answer.bad_event(part.len()) {
-                // It has kept the events before that one.
+                // The collector accepted the events before the invalid one.
                 Some(bad) => (rest, refused) = (&rest[bad + 1..], refused + 1),
                 None if answer.status == StatusCode::PAYLOAD_TOO_LARGE => most = part.len() / 2,
                 None => rest = self.accepted(&answer).map(|()| &rest[part.len()..])?,
             }
-            // A server may close the connection after a refusal.
+            // The server may close the connection after an error response.
             if answer.status != StatusCode::OK {
                 *self = within(RESPONSE_TIMEOUT, self.collector.connect()).await?;
             }
@@ -126,9 +128,9 @@ impl Client {
         if *status == StatusCode::OK {
             return Ok(());
         }
-        // An answer may repeat the request.
+        // Redact the token in case the response echoes the request.
         let text = String::from_utf8_lossy(text).replace(&self.collector.token, "(token)");
         let shown: String = text.chars().filter(|one| !one.is_control()).take(MAX_ERROR_CHARS).collect();
-        Err(io::Error::other(format!("it answered {status}: {shown}")))
+        Err(io::Error::other(format!("the collector returned {status}: {shown}")))
     }
 }

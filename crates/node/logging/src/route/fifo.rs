@@ -1,6 +1,7 @@
-//! Delivery to a log plugin through a FIFO.
+//! Delivery to a logging plugin through a FIFO.
 //!
-//! `LogDriver.StopLogging` is a debt (`gantry_plugin::PendingCleanups`), so it is called even if the daemon dies in between.
+//! `LogDriver.StopLogging` is registered in `gantry_plugin::PendingCleanups`, so it is called even after a
+//! daemon crash.
 
 use crate::error::{Error, Result};
 use crate::line::{Batch, unique_id};
@@ -16,27 +17,27 @@ use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::pipe;
 
-/// The folder of the FIFOs, as plug-ins see it.
+/// FIFO directory as seen by plugins.
 const DIR: &str = "/run/docker/logging";
-/// How long a plug-in may take to begin reading, and how long the answer to `StopLogging` is awaited.
+/// Time allowed for a plugin to start reading. `StopLogging` is awaited for half as long.
 const PLUGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A plug-in, and what it is told about one container.
+/// A logging plugin and the metadata of one container.
 pub(crate) struct Target {
     pub name: String,
-    /// The name of the container's debts.
+    /// Key of the container's pending cleanups.
     pub holder: String,
     pub info: Value,
 }
 
 impl Target {
-    /// Ends the session before, and begins one with a new FIFO.
+    /// Stops any previous logging session and starts one with a new FIFO.
     pub async fn start(&self, plugins: &Plugins) -> Result<Fifo> {
         self.stop(plugins).await;
         let plugin = plugins.find(Kind::Log, &self.name).await?;
         let path = Path::new(DIR).join(unique_id());
         let fifo = Fifo::make(&plugin, &path).map_err(|source| Error::Receiver {
-            operation: "make a FIFO for",
+            operation: "create a FIFO for",
             receiver: self.name.clone(),
             source,
         })?;
@@ -46,16 +47,17 @@ impl Target {
             .pending_cleanups()
             .call_with_cleanup::<EmptyResponse>(&self.holder, (&plugin, Kind::Log), start, stop)
             .await?;
-        // Without the note, a daemon that is killed leaves a FIFO in /run.
+        // If this fails, a daemon crash merely leaks a FIFO in /run.
         let _ = plugins.pending_cleanups().remember(&self.holder, &fifo.path);
         Ok(fifo)
     }
 
-    /// Ends the session of this daemon or of an earlier one, if there is any.
+    /// Stops the logging session, if any, including one started before a daemon restart.
     pub async fn stop(&self, plugins: &Plugins) {
         let (plugins, holder) = (plugins.clone(), self.holder.clone());
         let (done, is_done) = tokio::sync::oneshot::channel::<()>();
-        // Not a thread of tokio's, for which the daemon's end would wait. Without a thread, the debt stays for the next try.
+        // Use a detached thread, since a Tokio thread would block daemon shutdown. If spawning fails, the
+        // cleanup stays pending.
         let _ = std::thread::Builder::new().spawn(move || {
             let (_done, place) = (done, plugins.pending_cleanups().recall::<HostPath>(&holder));
             plugins.pending_cleanups().release(&holder);
@@ -66,21 +68,22 @@ impl Target {
 }
 
 fn remove(place: &HostPath) {
-    // The plug-in may have removed it.
+    // The plugin may have removed the FIFO already.
     let _ = Root::open(&place.root).and_then(|root| root.unlink(&place.inside));
 }
 
-/// The writing end of a FIFO, which is removed with it.
+/// The write end of a FIFO, which is deleted on drop.
 pub(crate) struct Fifo {
     path: HostPath,
     writer: pipe::Sender,
-    /// A plug-in may open the FIFO after it has answered. This end stands in until it reads. After that, a FIFO without
-    /// readers shows that the plug-in has ended.
+    /// Placeholder read end, since a plugin may open the FIFO after responding. Closed once the plugin reads,
+    /// so that its exit can be detected.
     reader: Option<OwnedFd>,
 }
 
 impl Fifo {
-    /// A managed plug-in can change its folder meanwhile, so no path leaves that.
+    /// Creates and opens the FIFO. Paths are resolved beneath the plugin's directory, which a managed plugin
+    /// can modify concurrently.
     fn make(plugin: &Plugin, path: &Path) -> io::Result<Fifo> {
         let place = plugin.host_path(path);
         let open = || {
@@ -98,11 +101,11 @@ impl Fifo {
         Ok(Fifo { writer: pipe::Sender::from_owned_fd(writer)?, reader: Some(reader), path: place })
     }
 
-    /// Writes a batch, and waits until the plug-in has read it.
+    /// Writes a batch and waits until the plugin has read it.
     pub async fn send(&mut self, batch: &Batch) -> io::Result<()> {
         let mut rest = batch.bytes.as_slice();
         if self.reader.is_some() {
-            // A page fits into any FIFO, so this does not wait for ever.
+            // One page fits in any FIFO, so this write cannot block indefinitely.
             let first = &rest[..rest.len().min(4096)];
             self.writer.write_all(first).await?;
             self.await_empty(Some(Instant::now() + PLUGIN_TIMEOUT)).await?;
@@ -115,11 +118,14 @@ impl Fifo {
     async fn await_empty(&self, deadline: Option<Instant>) -> io::Result<()> {
         let mut pause = Duration::from_millis(1);
         while rustix::io::ioctl_fionread(&self.writer)? > 0 {
-            // Without readers, the writing end has an error (pipe(7)).
+            // The write end reports POLLERR when there are no readers (see pipe(7)).
             let is_left =
                 poll(&mut [PollFd::new(&self.writer, PollFlags::ERR)], Some(&Timespec::default()))? > 0;
             if is_left || deadline.is_some_and(|deadline| Instant::now() > deadline) {
-                return Err(io::Error::new(io::ErrorKind::BrokenPipe, "it does not read its FIFO"));
+                return Err(io::Error::new(
+                    io::ErrorKind::BrokenPipe,
+                    "the plugin is not reading from its FIFO",
+                ));
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(Duration::from_millis(200));

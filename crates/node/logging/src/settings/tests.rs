@@ -1,10 +1,10 @@
-//! Options and the bytes of messages. Real receivers read them in the suite `log_drivers`.
+//! Tests for option parsing and message encoding. The `log_drivers` suite tests against real receivers.
 
 use super::*;
 use crate::line::{Batch, Line, Stream};
 use crate::origin::host_name;
 
-/// Options as `key=value`, with spaces between them.
+/// Builds an origin from space-separated `key=value` options.
 pub(crate) fn origin(driver: &str, options: &str) -> Origin {
     let pairs = options.split_whitespace().filter_map(|option| option.split_once('='));
     Origin {
