@@ -1,8 +1,9 @@
-//! Sandboxes: create one with its endpoints, connect a running one to networks and disconnect it, remove it.
+//! Sandbox lifecycle: creation, connecting to and disconnecting from networks, and removal.
 //!
-//! A creation is planned under the lock: names, addresses and ports are taken and recorded. It is carried out
-//! without the lock, and undone in reverse if a step fails. A removal never deletes a link, because the
-//! kernel needs 20 ms for each. Instead the namespace is removed in the background, together with its links.
+//! Creation is planned under the lock, where names, addresses and ports are allocated and recorded. The plan
+//! is then applied without the lock, and rolled back in reverse order if a step fails. Removal does not
+//! delete veth pairs individually, because that takes the kernel 20 ms each. They are destroyed in the
+//! background along with the namespace.
 
 use crate::dns::{Connectivity, InheritedSockets, SandboxSockets};
 use crate::drivers::Wiring;
@@ -37,11 +38,16 @@ struct NamespaceSockets {
 }
 
 impl Networks {
-    /// Creates a sandbox.
+    /// Creates a sandbox: a network namespace with its endpoints, published ports and DNS names.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the ID is invalid or already has a sandbox, a network does not exist, an address or port is
+    /// unavailable, or a kernel, plugin or file operation fails. A partially created sandbox is removed.
     pub fn create_sandbox(&self, spec: SandboxSpec) -> Result<Sandbox> {
-        // The id becomes a file name, and may be the default or come from unvalidated JSON.
+        // The ID is used as a file name, and may be a default value or come from unvalidated JSON.
         if SandboxId::parse(spec.id.as_str()).is_err() {
-            return Err(NetworkError::Invalid(format!("invalid container id {:?}", spec.id.as_str())));
+            return Err(NetworkError::Invalid(format!("invalid container ID {:?}", spec.id.as_str())));
         }
         let id = spec.id.clone();
         let (record, planned) = self.plan(spec)?;
@@ -52,7 +58,7 @@ impl Networks {
                     tracing::warn!(
                         container = %id,
                         cause = crate::chain(&undo),
-                        "a half-made sandbox was not removed"
+                        "failed to remove a partially created sandbox"
                     );
                 }
                 Err(error)
@@ -60,7 +66,7 @@ impl Networks {
         }
     }
 
-    /// Takes addresses and ports and writes the record.
+    /// Allocates addresses and ports and persists the sandbox record.
     fn plan(&self, mut spec: SandboxSpec) -> Result<(SandboxRecord, Vec<PlannedEndpoint>)> {
         check_is_new(&self.lock(), &spec.id)?;
         let (id, wanted) = (spec.id.clone(), std::mem::take(&mut spec.networks));
@@ -69,7 +75,7 @@ impl Networks {
         planned.inspect_err(|_| wanted.iter().for_each(|it| self.settle_unplanned(&id, it)))
     }
 
-    /// Gives back the addresses of an endpoint that has not come about.
+    /// Releases the addresses leased for an endpoint that was never created.
     fn settle_unplanned(&self, id: &SandboxId, wanted: &Attachment) {
         let network = find(&self.lock(), &wanted.network).map(|local| local.network.id.clone());
         if let Ok(network) = network
@@ -112,7 +118,7 @@ impl Networks {
         self.plan_ports(inner, record)
     }
 
-    /// Carries out the plan.
+    /// Creates the namespace, interfaces and rules for a planned sandbox.
     fn build(&self, mut record: SandboxRecord, mut planned: Vec<PlannedEndpoint>) -> Result<()> {
         let (id, sysctls) = (&record.spec.id.clone(), record.spec.sysctls.clone());
         let needs_dns = self.needs_resolver(&record);
@@ -120,7 +126,7 @@ impl Networks {
             |plan: &PlannedEndpoint| self.overlay.network(plan.record.endpoint.network_id.as_str()).is_some();
         let has_services = planned.iter().any(is_of_cluster);
         let inside = || -> Result<NamespaceSockets> {
-            let mut socket = Socket::route().map_err(kernel("of a sandbox"))?;
+            let mut socket = Socket::route().map_err(kernel("sandbox"))?;
             socket
                 .request(change(1, Change { up: Some(true), ..Change::default() }))
                 .map_err(kernel("lo"))?;
@@ -128,7 +134,7 @@ impl Networks {
             for (name, value) in sysctls.iter().filter(|(name, _)| !options::is_of_interface(name)) {
                 sysctl::write(name, value)?;
             }
-            // Without netfilter, the resolver's sockets take port 53 themselves.
+            // Without netfilter, the resolver's sockets bind port 53 directly.
             let mut netfilter = if needs_dns || has_services { Socket::netfilter().ok() } else { None };
             let open = |netfilter| SandboxSockets::open(netfilter, ExistingTable::Nothing);
             let resolver = needs_dns.then(|| open(netfilter.as_mut())).transpose()?;
@@ -146,8 +152,7 @@ impl Networks {
         for plan in &planned {
             self.plug(&netns, &mut socket, plan, &record)?;
         }
-        // The container's own settings come last. For a particular interface, they take precedence over those
-        // of its network.
+        // Apply the container's per-interface sysctls last, so that they override those of the endpoint.
         let own = sysctls.iter().filter(|(name, _)| options::is_of_interface(name));
         configure(
             &netns,
@@ -158,8 +163,8 @@ impl Networks {
         self.update_sandbox(id)
     }
 
-    /// Changes the published ports in the table, and deletes the state of UDP connections that were tried
-    /// before.
+    /// Updates the published ports in nftables and deletes the conntrack entries of UDP flows that predate
+    /// them.
     fn publish(&self, change: &PortChange) -> Result<()> {
         if change.gone.is_empty() && change.new.is_empty() {
             return Ok(());
@@ -169,7 +174,7 @@ impl Networks {
         self.forward_ports()
     }
 
-    /// Marks the sandbox as complete. From now on, changes of rules and names apply to it too.
+    /// Marks the sandbox as complete, so that subsequent rule and DNS updates include it.
     fn begin_names(&self, id: &SandboxId, sockets: Option<SandboxSockets>) {
         self.locks.hold(id, || {
             let record = {
@@ -183,13 +188,14 @@ impl Networks {
         });
     }
 
-    /// Sends the present names of a sandbox to the resolver. A sandbox that is being created is skipped,
-    /// because its creator does this.
+    /// Sends a sandbox's current DNS names to the resolver. Sandboxes under construction are skipped, because
+    /// their names are sent on completion.
     pub(crate) fn send_names(&self, id: &SandboxId) -> Result<()> {
         self.send_names_with(id, &mut InheritedSockets::new())
     }
 
-    /// The same. If the resolver needs sockets, it gets inherited ones rather than new ones.
+    /// Sends names like `send_names`, but reuses sockets from `inherited` where possible instead of opening
+    /// new ones.
     pub(crate) fn send_names_with(&self, id: &SandboxId, inherited: &mut InheritedSockets) -> Result<()> {
         self.locks.hold(id, || {
             let record = {
@@ -213,7 +219,7 @@ impl Networks {
         })
     }
 
-    /// Creates bridge and tunnel of an overlay network for its first container on this node.
+    /// Creates an overlay network's bridge and tunnel for its first container on this node.
     fn ensure_overlay(&self, plan: &PlannedEndpoint) -> Result<()> {
         let Wiring::Veth { bridge, .. } = &plan.wiring else { return Ok(()) };
         if self.overlay.network(plan.record.endpoint.network_id.as_str()).is_none()
@@ -225,7 +231,8 @@ impl Networks {
         self.follow_table()
     }
 
-    /// Creates an endpoint. One of the sandbox's endpoints gives the default route of each family.
+    /// Creates an endpoint's interface, and adds a default route for each address family in which the
+    /// endpoint has precedence.
     fn plug(
         &self,
         netns: &NetNs,
@@ -284,8 +291,8 @@ impl Networks {
             mtu,
         };
         host::configure_interface(socket, &setup)?;
-        // The kernel notes a new carrier in the background, up to a second later, and drops packets until then.
-        // Since Linux 6.8, a question about the link makes it do so at once.
+        // The kernel processes carrier changes asynchronously, up to a second later, and drops packets until
+        // then. Since Linux 6.8, querying the link forces an immediate update.
         socket.link(&endpoint.interface).map_err(kernel(&endpoint.interface))?;
         if matches!(plan.wiring, Wiring::Veth { .. }) {
             self.host.link(&plan.record.link)?;
@@ -293,8 +300,8 @@ impl Networks {
         Ok(())
     }
 
-    /// Whether a sandbox gets the resolver. As with Docker, all do except those that are only in the default
-    /// bridge network.
+    /// Returns whether a sandbox uses the embedded resolver. As in Docker, all do except those attached only
+    /// to the default bridge network.
     pub(crate) fn needs_resolver(&self, record: &SandboxRecord) -> bool {
         self.dns.enabled()
             && record.endpoints.iter().any(|e| !matches!(e.endpoint.network_name.as_str(), "bridge" | "none"))
@@ -304,13 +311,17 @@ impl Networks {
         let inner = self.lock();
         let leads_out = |e: &EndpointRecord| match inner.networks.get(&e.endpoint.network_id) {
             Some(local) => !local.network.spec.internal,
-            // An overlay network gives a gateway unless it is internal.
+            // An overlay network has a gateway unless it is internal.
             None => e.endpoint.addresses.iter().any(|address| address.gateway.is_some()),
         };
         if record.endpoints.iter().any(leads_out) { Connectivity::Outside } else { Connectivity::Internal }
     }
 
-    /// One sandbox.
+    /// Returns the sandbox with the given ID.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NetworkError::NoSandbox`] if it does not exist.
     pub fn sandbox(&self, id: &SandboxId) -> Result<Sandbox> {
         let (record, host_gateways) = {
             let inner = self.lock();
@@ -344,12 +355,17 @@ impl Networks {
         })
     }
 
-    /// Ids of all sandboxes.
+    /// Returns the IDs of all sandboxes.
     pub fn sandboxes(&self) -> Vec<SandboxId> {
         self.lock().sandboxes.keys().cloned().collect()
     }
 
     /// Connects a running sandbox to another network.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the sandbox or network does not exist, they are already connected, an address or port is
+    /// unavailable, or a kernel, plugin or file operation fails.
     pub fn connect(&self, id: &SandboxId, wanted: &Attachment) -> Result<Endpoint> {
         let connected = self.lease_addresses(id, wanted).and_then(|leased| self.connect_leased(id, &leased));
         connected.inspect_err(|_| self.settle_unplanned(id, wanted))
@@ -390,7 +406,7 @@ impl Networks {
                 tracing::warn!(
                     container = %id,
                     cause = crate::chain(&undo),
-                    "a half-made endpoint was not removed"
+                    "failed to remove a partially created endpoint"
                 );
             }
             return Err(error);
@@ -400,7 +416,7 @@ impl Networks {
 
     fn wire_running(&self, netns: &NetNs, record: &SandboxRecord, planned: &PlannedEndpoint) -> Result<()> {
         self.ensure_overlay(planned)?;
-        let mut socket = netns.run(Socket::route)?.map_err(kernel("of a sandbox"))?;
+        let mut socket = netns.run(Socket::route)?.map_err(kernel("sandbox"))?;
         self.plug(netns, &mut socket, planned, record)?;
         set_default_routes(&mut socket, record)?;
         configure(netns, planned.sysctls())?;
@@ -409,11 +425,21 @@ impl Networks {
     }
 
     /// Renames a container in DNS. Does nothing if it is not running.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the sandbox record cannot be written or the resolver's sockets cannot be opened.
     pub fn rename(&self, id: &SandboxId, name: &str) -> Result<()> {
         self.change_names(id, |spec| name.clone_into(&mut spec.name))
     }
 
-    /// Gives a sandbox the names and the DNS settings of another container. Its networks and ports stay as they are.
+    /// Reassigns a sandbox to another container by replacing its names and DNS settings. Networks and ports
+    /// are unchanged.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the sandbox does not exist, its record cannot be written, or the resolver's sockets cannot be
+    /// opened.
     pub fn take_over(&self, new: SandboxSpec) -> Result<Sandbox> {
         let SandboxSpec { id, name, hostname, domainname, dns, extra_hosts, .. } = new;
         self.change_names(&id, |spec| {
@@ -444,6 +470,11 @@ impl Networks {
     }
 
     /// Disconnects a running sandbox from a network.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the sandbox does not exist or is not connected to the network, or if its interfaces,
+    /// published ports or record cannot be updated.
     pub fn disconnect(&self, id: &SandboxId, network: &str) -> Result<()> {
         let netns =
             NetNs::open(&self.store.netns(id)).map_err(|_| NetworkError::NoSandbox(id.to_string()))?;
@@ -461,8 +492,8 @@ impl Networks {
                 let (container, network) = (record.spec.name.clone(), network.to_owned());
                 return Err(NetworkError::NotConnected { container, network });
             };
-            // This is written before the link is deleted. If the process is killed in between, the next one
-            // finishes the job.
+            // Persist the intent before deleting the link, so that the daemon can finish the disconnect after
+            // a crash.
             record.endpoints[place].leaving = true;
             self.store.keep_sandbox(&record)?;
             let gone = record.endpoints.remove(place);
@@ -491,7 +522,7 @@ impl Networks {
         self.update_sandbox(id)
     }
 
-    /// Finishes the work of a killed process: disconnects a sandbox from the networks that it was leaving.
+    /// Completes disconnects that were interrupted by a daemon crash.
     pub(crate) fn finish_leaving(&self, netns: &NetNs, record: &mut SandboxRecord) -> Result<()> {
         let leaving: Vec<EndpointRecord> = record.endpoints.extract_if(.., |e| e.leaving).collect();
         if leaving.is_empty() {
@@ -507,7 +538,13 @@ impl Networks {
         self.store.keep_sandbox(record)
     }
 
-    /// Removes a sandbox: ports, names, namespace. It is not an error if some of them no longer exist.
+    /// Removes a sandbox with its published ports, DNS names and namespace. Resources that are already gone
+    /// are ignored.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the port rules, interfaces, traffic shaping, namespace or record cannot be removed. All steps
+    /// are attempted, and the last error is returned.
     pub fn remove_sandbox(&self, id: &SandboxId) -> Result<()> {
         let record = {
             let mut inner = self.lock();
@@ -515,12 +552,12 @@ impl Networks {
             inner.sandboxes.remove(id)
         };
         let Some(record) = record else { return Ok(()) };
-        // The lock waits for threads that are still writing names or rules of this sandbox.
+        // Wait for threads that are still updating this sandbox's names or rules.
         self.locks.hold(id, || {
             self.dns.remove(id);
             self.overlay.forget_sandbox(id);
         });
-        // The ports now lead nowhere. They stay taken until the namespace is unmounted.
+        // Stop forwarding the ports now, but keep them reserved until the namespace is unmounted.
         let ports = port_rules(&record);
         let mut failure = None;
         if !ports.is_empty() {
@@ -539,20 +576,20 @@ impl Networks {
         if !ports.is_empty() || overlay {
             self.forget_addresses(addresses);
         }
-        // The links of an overlay network without containers stay until the cluster's next state, because
-        // deleting them takes long.
+        // Deleting links is slow, so those of an empty overlay network are left until the next cluster state
+        // update.
         failure.map_or(Ok(()), Err)
     }
 
-    /// Takes a container off its networks. Its namespace may live on, with processes of other containers or with connections
-    /// whose clients have vanished, and would answer for addresses that somebody else has by then.
+    /// Detaches a container from its networks. Other containers' processes or orphaned connections can keep
+    /// its namespace alive, and it would otherwise respond on addresses that have since been reassigned.
     fn unplug(&self, record: &SandboxRecord) -> Result<()> {
         let (ports, inner): (Vec<_>, Vec<_>) = record.endpoints.iter().partition(|e| !e.link.is_empty());
         self.host.route("bridge ports", |socket| {
             for e in ports {
                 let Some(link) = socket.link(&e.link)? else { continue };
                 let closed = socket.request(close_port(link.index));
-                // The kernel may have taken the link off the bridge meanwhile, or deleted it.
+                // The kernel may have detached or deleted the link in the meantime.
                 let is_gone = |error: &gantry_linux::netlink::Error| {
                     error.is_missing() || error.errno() == Some(Errno::OPNOTSUPP)
                 };
@@ -566,23 +603,27 @@ impl Networks {
         })?;
         let inner: Vec<EndpointRecord> = inner.into_iter().cloned().collect();
         match NetNs::open(&self.store.netns(&record.spec.id)) {
-            // Two links of one parent can't have the same address.
+            // Delete these now, because two links on the same parent cannot share an address.
             Ok(netns) if !inner.is_empty() => self.unwire(&netns, record, &inner),
             _ => Ok(()),
         }
     }
 
-    /// Removes interfaces of a running sandbox. It is not an error if some no longer exist.
+    /// Removes interfaces from a running sandbox, ignoring any that are already gone.
     fn unwire(&self, netns: &NetNs, record: &SandboxRecord, gone: &[EndpointRecord]) -> Result<()> {
         plugin::return_links(&self.host, netns, gone)?;
         let interfaces: Vec<String> = gone.iter().map(|e| e.endpoint.interface.clone()).collect();
-        let mut socket = netns.run(Socket::route)?.map_err(kernel("of a sandbox"))?;
-        socket.delete_links(&interfaces).map_err(kernel("of a sandbox"))?;
+        let mut socket = netns.run(Socket::route)?.map_err(kernel("sandbox"))?;
+        socket.delete_links(&interfaces).map_err(kernel("sandbox"))?;
         set_default_routes(&mut socket, record)
     }
 
-    /// Removes every sandbox that `keep` rejects: those of containers that ended while the daemon was not
-    /// running.
+    /// Removes every sandbox for which `keep` returns `false`. Used to clean up after containers that exited
+    /// while the daemon was down.
+    ///
+    /// # Errors
+    ///
+    /// Returns the last error from [`Self::remove_sandbox`], after attempting all removals.
     pub fn retain_sandboxes(&self, keep: impl Fn(&SandboxId) -> bool) -> Result<()> {
         let mut failure = None;
         for id in self.sandboxes().into_iter().filter(|id| !keep(id)) {
@@ -598,7 +639,7 @@ impl Networks {
     }
 }
 
-/// The endpoint that gives the default route of a family.
+/// Returns the endpoint that provides the default route for `family`.
 fn default_gateway(endpoints: &[EndpointRecord], family: IpFamily) -> Option<&EndpointRecord> {
     by_precedence(endpoints).into_iter().find(|e| e.endpoint.gateway(family).is_some())
 }
@@ -607,15 +648,15 @@ fn set_default_routes(socket: &mut Socket, record: &SandboxRecord) -> Result<()>
     for family in [IpFamily::V4, IpFamily::V6] {
         let Some(e) = default_gateway(&record.endpoints, family) else { continue };
         let Some(gateway) = e.endpoint.gateway(family) else { continue };
-        let Some(link) = socket.link(&e.endpoint.interface).map_err(kernel("of a sandbox"))? else {
+        let Some(link) = socket.link(&e.endpoint.interface).map_err(kernel("sandbox"))? else {
             continue;
         };
-        socket.request(host::default_route(gateway, link.index).add()).map_err(kernel("of a sandbox"))?;
+        socket.request(host::default_route(gateway, link.index).add()).map_err(kernel("sandbox"))?;
     }
     Ok(())
 }
 
-/// Writes settings of existing interfaces.
+/// Writes per-interface sysctls. The interfaces must already exist.
 fn configure<'a>(netns: &NetNs, settings: impl Iterator<Item = (String, &'a String)>) -> Result<()> {
     let settings: Vec<_> = settings.collect();
     if settings.is_empty() {
@@ -627,14 +668,14 @@ fn configure<'a>(netns: &NetNs, settings: impl Iterator<Item = (String, &'a Stri
 
 fn check_is_new(inner: &Inner, id: &SandboxId) -> Result<()> {
     match inner.sandboxes.contains_key(id) {
-        true => Err(NetworkError::Refused(format!("container {id} has a network sandbox already"))),
+        true => Err(NetworkError::Refused(format!("container {id} already has a network sandbox"))),
         false => Ok(()),
     }
 }
 
-/// In a container with several networks, requests from the mesh may arrive on another interface than the one
-/// with the default route. A strict source check, which a namespace inherits from the host's first one, would
-/// drop them.
+/// Switches strict reverse path filtering, which is inherited from the initial namespace, to loose mode. In a
+/// container with several networks, routing mesh traffic may arrive on an interface other than the default
+/// route's, and strict mode would drop it.
 fn loosen_source_check() -> Result<()> {
     if sysctl::read("net/ipv4/conf/all/rp_filter")? == "1" {
         sysctl::write("net/ipv4/conf/all/rp_filter", "2")?;

@@ -6,84 +6,87 @@ use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
-/// A range for the subnets of networks that request none.
+/// An address range from which subnets are allocated to networks that do not specify one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AddressPool {
-    /// The whole range.
+    /// The range to divide into subnets.
     pub base: Subnet,
-    /// Length of the prefix of each network.
+    /// Prefix length of each allocated subnet.
     pub size: u8,
 }
 
-/// Settings of the network `bridge`. They also apply if it already exists, except that it keeps its subnets.
+/// Settings for the default `bridge` network. If the network already exists, all settings except its subnets
+/// are updated.
 #[derive(Debug, Clone)]
 pub struct DefaultBridge {
-    /// Whether it connects nothing. It then has the driver of `none`, and gives up its link and its subnets.
+    /// Whether the default bridge is disabled. If so, it behaves like the `none` network and releases its
+    /// interface and subnets.
     pub is_off: bool,
-    /// Name of its link.
+    /// Name of the bridge interface.
     pub link: String,
-    /// Whether it has IPv6 addresses, too.
+    /// Whether IPv6 is enabled.
     pub ipv6: bool,
-    /// Its own address and prefix, at most one in each family. Otherwise it gets the first free subnet of the pools.
+    /// The bridge's address and prefix, at most one per address family. Defaults to the first free subnet in
+    /// the pools.
     pub addresses: Vec<Subnet>,
-    /// The parts of its subnets from which containers get addresses, at most one in each family.
+    /// The ranges from which container addresses are allocated, at most one per address family.
     pub ranges: Vec<Subnet>,
-    /// Options.
+    /// Bridge driver options.
     pub options: BTreeMap<String, String>,
 }
 
-/// A node that has a network namespace of its own, because its daemon may not change the host's.
+/// A dedicated network namespace for a node whose daemon is not permitted to modify the host's.
 #[derive(Debug, Clone)]
 pub struct IsolatedNetns {
     /// The path of the namespace.
     pub netns: PathBuf,
-    /// Command that starts the process which brings published ports there ([`crate::forwarder`]).
+    /// Command that starts the [`crate::forwarder`] process, which relays published ports into the namespace.
     pub forwarder: Vec<OsString>,
 }
 
-/// What the node's link carries in each direction.
+/// The capacity of the node's link in each direction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LinkRate {
-    /// Its name; `None`: the uplink.
+    /// The interface name, or `None` for the uplink.
     pub link: Option<String>,
-    /// Bits in a second.
+    /// Capacity in bits per second.
     pub rate: u64,
 }
 
 /// Configuration of [`crate::Networks`].
 #[derive(Debug, Clone)]
 pub struct NetworkConfig {
-    /// Folder for the networks, which survive a restart of the machine.
+    /// Directory for network records, which persist across reboots.
     pub state_dir: PathBuf,
-    /// Folder for the rest, best on a tmpfs: namespaces, sandboxes, the resolver's socket.
+    /// Directory for runtime state (namespaces, sandboxes and the resolver's socket), ideally on a tmpfs.
     pub run_dir: PathBuf,
     /// The address at which other nodes reach this one. It determines the uplink.
     pub node_address: Option<IpAddr>,
-    /// The network `bridge`.
+    /// Settings for the default `bridge` network.
     pub default_bridge: DefaultBridge,
-    /// Pools for networks that request no subnet.
+    /// Address pools for networks that do not specify a subnet.
     pub pools: Vec<AddressPool>,
-    /// MTU of bridge networks; `None`: that of the uplink.
+    /// MTU of bridge networks, or `None` to use the uplink's.
     pub mtu: Option<u32>,
-    /// The link of which parts can be promised.
+    /// The link capacity available for bandwidth guarantees, if configured.
     pub link_rate: Option<LinkRate>,
-    /// UDP port of VXLAN.
+    /// UDP port for VXLAN traffic.
     pub vxlan_port: u16,
-    /// UDP port of the control probes outside the tunnel, and of the probes inside.
+    /// UDP port for connectivity probes, both inside and outside the tunnel.
     pub probe_port: u16,
-    /// Name of our nftables table.
+    /// Name of Gantry's nftables table.
     pub table: String,
-    /// Command that starts the resolver process (`--dir DIR` is appended), such as
-    /// `[/proc/self/exe, resolver]`; `None`: containers get the node's DNS servers only.
+    /// Command that starts the resolver process, such as `[/proc/self/exe, resolver]`. `--dir DIR` is
+    /// appended. If `None`, containers use the node's DNS servers directly.
     pub resolver: Option<Vec<OsString>>,
-    /// The plug-ins of the node.
+    /// The plugins available on this node.
     pub plugins: gantry_plugin::Plugins,
-    /// `None`: the node's namespace is that of the caller.
+    /// The node's dedicated network namespace, or `None` to use the caller's.
     pub isolated_netns: Option<IsolatedNetns>,
 }
 
 impl NetworkConfig {
-    /// The default settings with these two folders.
+    /// Returns the default configuration for the given directories.
     pub fn new(state_dir: impl Into<PathBuf>, run_dir: impl Into<PathBuf>) -> Self {
         let pool =
             |second, size| AddressPool { base: Subnet::new(Ipv4Addr::new(172, second, 0, 0), 16), size };

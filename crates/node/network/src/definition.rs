@@ -1,4 +1,4 @@
-//! Validates the specification of a new or imported network, and completes it with defaults. Pure.
+//! Validation and defaults for the specs of new and imported networks. Performs no I/O.
 
 use crate::drivers;
 use crate::error::{NetworkError, Result};
@@ -8,7 +8,11 @@ use crate::settings::{Layout, config_of, flag, invalid, layout, subnet};
 use gantry_model::network::NetworkSpec;
 use std::net::IpAddr;
 
-/// Checks the name of a new network.
+/// Validates the name of a new network.
+///
+/// # Errors
+///
+/// Fails if the name is reserved, blank, longer than 255 bytes, or contains control characters.
 pub fn check_name(name: &str) -> Result<()> {
     if matches!(name, "bridge" | "host" | "none" | "default" | "container") || name.starts_with("container:")
     {
@@ -17,27 +21,34 @@ pub fn check_name(name: &str) -> Result<()> {
     if name.trim().is_empty() {
         return Err(invalid("invalid name: name is empty"));
     }
-    // Docker accepts every other name. The name is only for people; links are named after the id.
+    // Docker accepts any other name. That is safe because interface names are derived from the ID.
     if name.len() <= 255 && !name.chars().any(char::is_control) {
         Ok(())
     } else {
-        Err(invalid(format!("invalid name {name:?}: it has more than 255 bytes, or control characters")))
+        Err(invalid(format!(
+            "invalid name {name:?}: must be at most 255 bytes and contain no control characters"
+        )))
     }
 }
 
-/// Refuses what a new network of a user can't have, although it could be read.
+/// Checks the restrictions that apply only to new user-defined networks.
+///
+/// # Errors
+///
+/// Fails if the spec requests an ingress network, combines `config_only` with incompatible settings, or has
+/// an invalid subnet, range, gateway or auxiliary address.
 pub fn check_new(spec: &NetworkSpec) -> Result<()> {
     if spec.ingress {
         return Err(NetworkError::Refused("Ingress network can only be global scope network".into()));
     }
     if spec.config_only && (spec.internal || spec.attachable) {
         return Err(NetworkError::Refused(
-            "a configuration-only network holds subnets and options; give --internal and --attachable to the networks that are made from it".into(),
+            "a configuration-only network only defines subnets and options; set --internal and --attachable on the networks created from it".into(),
         ));
     }
     if spec.config_only && spec.config_from.as_ref().is_some_and(|from| !from.network.is_empty()) {
         return Err(NetworkError::Refused(
-            "a configuration-only network can't be made from another one".into(),
+            "a configuration-only network cannot be created from another configuration-only network".into(),
         ));
     }
     for config in spec.ipam.config.iter().filter(|config| !config.subnet.is_empty()) {
@@ -46,14 +57,14 @@ pub fn check_new(spec: &NetworkSpec) -> Result<()> {
             return Err(invalid(format!("invalid subnet {given}: it should be {}", given.network())));
         }
         if given.address().is_multicast() {
-            return Err(invalid(format!("invalid subnet {given}: it is for multicast")));
+            return Err(invalid(format!("invalid subnet {given}: multicast ranges are not allowed")));
         }
         let Layout { gateway, reserved, .. } = layout(config)?;
         let mut taken: Vec<IpAddr> = gateway.into_iter().collect();
         for ip in reserved {
             if taken.contains(&ip) {
                 return Err(invalid(format!(
-                    "invalid auxiliary address {ip}: it is the gateway, or another auxiliary address"
+                    "invalid auxiliary address {ip}: conflicts with the gateway or another auxiliary address"
                 )));
             }
             taken.push(ip);
@@ -62,7 +73,11 @@ pub fn check_new(spec: &NetworkSpec) -> Result<()> {
     Ok(())
 }
 
-/// Sets the families of a new network: those of the request, or of a driver option, or IPv4 alone.
+/// Sets a new network's address families from the request or its driver options, defaulting to IPv4 only.
+///
+/// # Errors
+///
+/// Fails if a driver option is not a valid boolean or both families are disabled.
 pub fn complete_families(spec: &mut NetworkSpec) -> Result<()> {
     let four = flag(spec, options::ENABLE_IPV4, true)?;
     let six = flag(spec, options::ENABLE_IPV6, false)?;
@@ -74,18 +89,27 @@ pub fn complete_families(spec: &mut NetworkSpec) -> Result<()> {
     Ok(())
 }
 
-/// Refuses settings that would have no effect.
+/// Rejects settings that Gantry cannot honor.
+///
+/// # Errors
+///
+/// Fails if a built-in driver is combined with the `null` IPAM driver, or a driver option is invalid or
+/// unsupported.
 pub fn check_supported(spec: &NetworkSpec) -> Result<()> {
     if spec.ipam.driver == NULL_IPAM && !spec.config_only && drivers::find(&spec.driver).is_ok() {
         return Err(invalid(format!(
-            "a {} network needs addresses: the IPAM driver null is for plugins",
+            "{} networks require IP addresses: the null IPAM driver can only be used with network plugins",
             spec.driver
         )));
     }
     options::check(spec)
 }
 
-/// Refuses a complete specification from another engine, as far as that does not depend on this node.
+/// Runs the node-independent checks on a complete spec imported from another engine.
+///
+/// # Errors
+///
+/// Fails if the name, subnets or options are invalid, or the network or IPAM driver is not built in.
 pub fn check_imported(spec: &NetworkSpec) -> Result<()> {
     check_name(&spec.name)?;
     check_new(spec)?;

@@ -1,7 +1,7 @@
-//! The daemon's side of the resolver: it sends the names to the process, which a [`Supervisor`] looks after.
+//! The daemon's client for the resolver process, which runs under a [`Supervisor`].
 //!
-//! A failure here never stops a container. It is logged, and within a second a background thread repairs the
-//! resolver and sends it everything again.
+//! Resolver failures never stop a container. They are logged, and within a second a background thread
+//! restores the resolver and resends all names.
 
 use crate::config::NetworkConfig;
 use crate::error::{NetworkError, Result, kernel};
@@ -31,21 +31,26 @@ use std::sync::Arc;
 /// Name of the table inside a sandbox that redirects 127.0.0.11:53 to the resolver's sockets.
 const SANDBOX_TABLE: &str = "gantry-dns";
 
-/// The resolver's sockets of one sandbox, opened inside its namespace.
+/// The resolver's sockets for one sandbox, opened inside the sandbox's namespace.
 #[derive(Debug)]
 pub struct SandboxSockets {
     udp: UdpSocket,
     tcp: TcpListener,
 }
 
-/// The sockets of an earlier resolver, by the identities of their namespaces.
+/// Sockets inherited from a previous resolver process, keyed by namespace identity.
 pub(crate) type InheritedSockets = BTreeMap<(u64, u64), SandboxSockets>;
 
 impl SandboxSockets {
-    /// Opens the sockets in the calling thread's namespace, where the loopback link must be up. They get free
-    /// ports, and nftables redirects port 53 to them, so that the container itself may bind port 53 on all
-    /// addresses. Without nftables they take port 53. `netfilter` is a socket of that namespace, and `before`
-    /// says whether an earlier redirection may exist.
+    /// Opens the sockets in the calling thread's namespace, whose loopback interface must be up.
+    ///
+    /// The sockets bind ephemeral ports and nftables redirects port 53 to them, which leaves the container
+    /// free to bind port 53 on all addresses. Without nftables, they bind port 53 directly. `netfilter` must
+    /// belong to the same namespace, and `before` indicates whether an earlier redirect may exist.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NetworkError::Resolver`] if the sockets cannot be bound.
     pub fn open(netfilter: Option<&mut Socket>, before: ExistingTable) -> Result<Self> {
         let open = |port| -> io::Result<Self> {
             Ok(Self { udp: UdpSocket::bind((RESOLVER, port))?, tcp: TcpListener::bind((RESOLVER, port))? })
@@ -56,14 +61,17 @@ impl SandboxSockets {
             Some(Ok(())) => Ok(sockets),
             failed => {
                 let error = failed.and_then(Result::err).map(|error| crate::chain(&error));
-                tracing::debug!(error, "no nftables in a sandbox; the resolver takes port 53 itself");
+                tracing::debug!(
+                    error,
+                    "nftables is unavailable in the sandbox; binding the resolver directly to port 53"
+                );
                 open(53).map_err(fail)
             }
         }
     }
 
-    /// Copies the sockets of a running resolver. They keep the questions that
-    /// arrive until its successor reads them. Earlier versions can't be asked for them.
+    /// Duplicates a running resolver's sockets, which buffer incoming queries until its successor reads them.
+    /// Uses pidfd_getfd(2) because older resolver versions cannot hand their sockets over.
     fn of_resolver(pid: u32) -> io::Result<InheritedSockets> {
         let id = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidInput)?;
         let process = pidfd_open(id, PidfdFlags::empty())?;
@@ -89,7 +97,7 @@ impl SandboxSockets {
     }
 
     fn translate(&self, socket: &mut Socket, before: ExistingTable) -> Result<()> {
-        let fail = |source| NetworkError::Resolver { operation: "read the port of a socket", source };
+        let fail = |source| NetworkError::Resolver { operation: "get a socket's local port", source };
         let ports = [
             (17, self.udp.local_addr().map_err(fail)?.port()),
             (6, self.tcp.local_addr().map_err(fail)?.port()),
@@ -103,30 +111,31 @@ impl SandboxSockets {
             let rule = Rule::new().daddr(RESOLVER).protocol(protocol).dport(53);
             t.rule("output", &rule.dnat_to(RESOLVER, port));
         }
-        t.commit(socket).map_err(kernel("of a sandbox"))?;
+        t.commit(socket).map_err(kernel("sandbox"))?;
         if before == ExistingTable::Something {
-            // For half a minute the kernel sends questions from a port that was used before to the old sockets.
+            // For 30 seconds, conntrack would keep sending queries from reused source ports to the old
+            // sockets.
             let is_old = |entry: &Entry| {
                 entry.original.destination == IpAddr::from(RESOLVER) && entry.original.destination_port == 53
             };
             if let Err(error) = socket.delete_connections(is_old) {
-                tracing::debug!(%error, "forget questions to an earlier resolver");
+                tracing::debug!(%error, "failed to delete conntrack entries for the previous resolver");
             }
         }
         Ok(())
     }
 }
 
-/// How far a sandbox's networks lead.
+/// Whether a sandbox has external connectivity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Connectivity {
-    /// All of them are internal.
+    /// All of the sandbox's networks are internal.
     Internal,
-    /// One of them leads outside.
+    /// At least one network has external connectivity.
     Outside,
 }
 
-/// Cluster networks by id, whose names the resolver gets.
+/// The cluster networks whose names the resolver serves, keyed by ID.
 type ClusterNetworks = BTreeMap<NetworkId, Shared<OverlayNetwork>>;
 
 /// The daemon's connection to the resolver.
@@ -135,8 +144,8 @@ pub struct Dns {
     /// `None` if the node has no resolver.
     resolver: Option<Arc<Supervisor>>,
     state: Mutex<State>,
-    /// The networks whose names were sent last; `None` if there are none, or if it is unknown what has
-    /// arrived. The lock is held while names are sent, so that older ones never overwrite newer ones.
+    /// The networks last sent to the resolver, or `None` if nothing was sent or the resolver's state is
+    /// unknown. The lock is held while sending, so that updates cannot be reordered.
     sent: Mutex<Option<ClusterNetworks>>,
 }
 
@@ -144,8 +153,8 @@ pub struct Dns {
 struct State {
     served: BTreeSet<SandboxId>,
     cluster: ClusterNetworks,
-    /// Whether the resolver was started or found. Before that nothing is sent; afterwards it gets everything
-    /// at once.
+    /// Whether the resolver has been started or reattached. Until then, updates are deferred to the initial
+    /// full sync.
     begun: bool,
 }
 
@@ -161,7 +170,7 @@ impl Dns {
         }
     }
 
-    /// Whether the resolver is in use.
+    /// Returns whether the embedded resolver is enabled.
     pub(crate) fn enabled(&self) -> bool {
         self.resolver.is_some()
     }
@@ -170,12 +179,12 @@ impl Dns {
         self.state.lock()
     }
 
-    /// Whether the resolver has the sockets of a sandbox.
+    /// Returns whether the resolver holds sockets for the sandbox.
     pub(crate) fn serves(&self, id: &SandboxId) -> bool {
         self.lock().served.contains(id)
     }
 
-    /// The node's own resolver settings.
+    /// Reads the node's `resolv.conf`.
     pub(crate) fn node_conf(&self) -> ResolvConf {
         let read =
             |path| std::fs::read_to_string(path).map(|text| ResolvConf::parse(&text)).unwrap_or_default();
@@ -190,12 +199,12 @@ impl Dns {
         conf
     }
 
-    /// The supervisor of the resolver, if the node has one.
+    /// Returns the resolver's supervisor, or `None` if the resolver is disabled.
     pub(crate) fn supervisor(&self) -> Option<Arc<Supervisor>> {
         self.resolver.clone()
     }
 
-    /// Records that the resolver is being started. From now on, changes of cluster names are sent to it.
+    /// Marks the resolver as started, so that subsequent changes to cluster names are sent to it.
     pub(crate) fn begin(&self) {
         self.lock().begun = true;
     }
@@ -211,23 +220,23 @@ impl Dns {
         Ok(())
     }
 
-    /// The sockets of a resolver that is about to be replaced.
+    /// Takes over the sockets of an outdated resolver that is about to be replaced.
     pub(crate) fn inherit(&self) -> InheritedSockets {
         let Some(pid) = self.resolver.as_ref().and_then(|it| it.find_outdated()) else {
             return InheritedSockets::new();
         };
         SandboxSockets::of_resolver(pid).unwrap_or_else(|error| {
-            tracing::warn!(pid, %error, "the old resolver's sockets were not taken over; DNS pauses for a moment");
+            tracing::warn!(pid, %error, "failed to take over the old resolver's sockets; DNS will be briefly unavailable");
             InheritedSockets::new()
         })
     }
 
-    /// Forgets what was sent, because this may be another process.
+    /// Forces a full sync, because the resolver process may have been replaced.
     fn forget_sent(&self) {
         *self.sent.lock() = None;
     }
 
-    /// Sends the names of the cluster. If the resolver has earlier ones, sends only the difference.
+    /// Sends the cluster's names to the resolver, as a delta if it has an earlier version.
     fn send_cluster(&self) -> Result<()> {
         let mut told = self.sent.lock();
         let cluster = self.lock().cluster.clone();
@@ -247,7 +256,7 @@ impl Dns {
         Ok(())
     }
 
-    /// Starts the resolver or finds it again. Returns the sandboxes that it serves.
+    /// Starts the resolver or reconnects to it, and returns the sandboxes it serves.
     pub(crate) fn connect(
         &self,
         spawn: impl FnOnce(&mut Command) -> io::Result<Child>,
@@ -289,13 +298,14 @@ impl Dns {
             Ok(()) => {}
             // The background thread starts the resolver again and registers every sandbox.
             Err(error) => {
-                tracing::warn!(container = %id, cause = crate::chain(&error), "the resolver was not told")
+                tracing::warn!(container = %id, cause = crate::chain(&error), "failed to register the sandbox with the DNS resolver")
             }
         }
     }
 
-    /// The servers for the names that the resolver does not know. It asks them from the node. So an internal sandbox gets only
-    /// those on its own bridges: otherwise its questions would be a way out (as in Docker's CVE-2024-29018).
+    /// Returns the upstream servers for a sandbox. The resolver forwards queries from the node's namespace,
+    /// so an internal sandbox may only use servers on its own bridges. Otherwise it could exfiltrate data
+    /// through DNS (as in Docker's CVE-2024-29018).
     fn servers(&self, record: &SandboxRecord, reach: Connectivity) -> Vec<IpAddr> {
         let own = &record.spec.dns.servers;
         let mut servers = if own.is_empty() { self.node_conf().servers } else { own.clone() };
@@ -312,11 +322,11 @@ impl Dns {
         if self.lock().served.remove(id)
             && let Err(error) = self.send(&Request::Remove(id.clone()), &[])
         {
-            tracing::warn!(container = %id, cause = crate::chain(&error), "the resolver was not told");
+            tracing::warn!(container = %id, cause = crate::chain(&error), "failed to unregister the sandbox from the DNS resolver");
         }
     }
 
-    /// Replaces the names of cluster networks.
+    /// Replaces the DNS names of all cluster networks.
     pub(crate) fn set_cluster(&self, networks: &[Shared<OverlayNetwork>]) {
         if !self.enabled() {
             return;
@@ -327,11 +337,11 @@ impl Dns {
             state.begun
         };
         if begun && let Err(error) = self.send_cluster() {
-            tracing::warn!(cause = crate::chain(&error), "the resolver was not told");
+            tracing::warn!(cause = crate::chain(&error), "failed to send cluster names to the DNS resolver");
         }
     }
 
-    /// Ends the resolver.
+    /// Stops the resolver process.
     pub(crate) fn end(&self) {
         if let Some(resolver) = &self.resolver {
             resolver.end();
@@ -350,12 +360,12 @@ impl Dns {
                 source: io::Error::other(failure.message),
             }),
             Ok(reply) => Ok(reply),
-            Err(source) => Err(NetworkError::Resolver { operation: "ask", source }),
+            Err(source) => Err(NetworkError::Resolver { operation: "send a request", source }),
         }
     }
 }
 
-/// The difference between the names of two sets of networks.
+/// Computes the DNS zone changes between two sets of networks.
 fn zone_changes(old: &ClusterNetworks, new: &ClusterNetworks) -> BTreeMap<NetworkId, Option<ZoneChange>> {
     let gone = old.keys().filter(|id| !new.contains_key(*id)).map(|id| (id.clone(), None));
     let changed = new.iter().filter_map(|(id, network)| {
@@ -371,7 +381,8 @@ fn zone_changes(old: &ClusterNetworks, new: &ClusterNetworks) -> BTreeMap<Networ
     changed.chain(gone).collect()
 }
 
-/// The default bridge network has no names, as with Docker.
+/// Returns whether container names resolve on a network. As in Docker, they do not on the predefined
+/// networks.
 fn is_named(network: &str) -> bool {
     !matches!(network, "bridge" | "none" | "host")
 }

@@ -1,7 +1,7 @@
-//! Finds out what this node's kernel and settings lack for networking, what the effect is, and what to do
-//! about it.
+//! Diagnoses the node's kernel features and network settings, reporting the impact of each problem and how to
+//! fix it.
 //!
-//! Features are tried out, not looked up: each is used for a moment in a private network namespace.
+//! Kernel features are tested by briefly using them in a private network namespace.
 
 use gantry_linux::netlink::link::{Kind, NewLink, OuterFragments, Peer};
 use gantry_linux::netlink::{Error, Socket};
@@ -13,30 +13,30 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
-    /// All is well.
+    /// The check passed.
     Ok,
-    /// Something works less well, or may fail.
+    /// Functionality is degraded or at risk.
     Warn,
-    /// Something does not work.
+    /// A required feature is unavailable.
     Fail,
 }
 
-/// One finding.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// What was checked.
+    /// Name of the checked feature or setting.
     pub name: String,
-    /// Its severity.
+    /// Severity of the result.
     pub level: Level,
-    /// What was found.
+    /// Description of the observed state.
     pub what: String,
-    /// The effect; empty if all is well.
+    /// The impact of the problem. Empty if the check passed.
     pub cost: String,
-    /// What to do; empty if all is well.
+    /// The suggested fix. Empty if the check passed.
     pub remedy: String,
 }
 
@@ -56,12 +56,12 @@ impl Finding {
     }
 }
 
-/// The settings that are checked.
+/// The node settings to check.
 #[derive(Debug, Clone)]
 pub struct Scope {
-    /// UDP port of VXLAN.
+    /// UDP port for VXLAN traffic.
     pub vxlan_port: u16,
-    /// UDP port of control probes.
+    /// UDP port for control probes.
     pub probe_port: u16,
     /// The address at which other nodes reach this one.
     pub node_address: Option<IpAddr>,
@@ -73,12 +73,12 @@ impl Default for Scope {
     }
 }
 
-/// All checks with the default ports. Needs root. The calling thread's network namespace must be the node's.
+/// Runs all checks with the default ports. Must be called as root, from the node's network namespace.
 pub fn checks() -> Vec<Finding> {
     checks_of(&Scope::default())
 }
 
-/// All checks.
+/// Runs all checks with the given settings.
 pub fn checks_of(scope: &Scope) -> Vec<Finding> {
     let mut findings = match NetNs::anonymous() {
         Ok(netns) => netns.run(features).unwrap_or_else(|error| vec![no_namespace(&error)]),
@@ -102,12 +102,12 @@ fn no_namespace(error: &gantry_linux::netns::Error) -> Finding {
         "network namespaces",
         Level::Fail,
         what,
-        "no container can have a network of its own",
+        "containers cannot have their own network namespace",
         remedy,
     )
 }
 
-/// Tries the kernel's features in a private namespace.
+/// Tests kernel features. Must run in a private namespace.
 fn features() -> Vec<Finding> {
     let mut findings = vec![Finding::ok("network namespaces", "work")];
     let (mut route, mut netfilter) = match (Socket::route(), Socket::netfilter()) {
@@ -118,8 +118,8 @@ fn features() -> Vec<Finding> {
                 "netlink",
                 Level::Fail,
                 what,
-                "no network can be made",
-                "run as root, with CONFIG_NETFILTER_NETLINK",
+                "networks cannot be created",
+                "run as root, with a kernel built with CONFIG_NETFILTER_NETLINK",
             ));
             return findings;
         }
@@ -137,21 +137,21 @@ fn features() -> Vec<Finding> {
             "bridge",
             Kind::Bridge,
             Level::Fail,
-            "no bridge and no overlay networks",
+            "bridge and overlay networks are unavailable",
             "load the module: modprobe bridge",
         ),
         (
             "veth",
             Kind::Veth(peer),
             Level::Fail,
-            "containers get no interface",
+            "container interfaces cannot be created",
             "load the module: modprobe veth",
         ),
         (
             "VXLAN",
             vxlan,
             Level::Fail,
-            "no overlay networks and no routing mesh between nodes",
+            "overlay networks and the routing mesh do not work between nodes",
             "load the module: modprobe vxlan",
         ),
     ] {
@@ -161,7 +161,7 @@ fn features() -> Vec<Finding> {
     let parent = route.link("try-veth").ok().flatten().map_or(0, |link| link.index);
     let macvlan = Kind::Macvlan { parent, mode: 4 };
     let tried = route.request(NewLink::new("try-macvlan", macvlan).message());
-    let (cost, remedy) = ("networks of driver macvlan can't be made", "load the module: modprobe macvlan");
+    let (cost, remedy) = ("macvlan networks cannot be created", "load the module: modprobe macvlan");
     findings.push(feature("macvlan", tried, Level::Warn, cost, remedy));
     findings.extend(nftables(&mut netfilter));
     findings
@@ -187,7 +187,7 @@ fn nftables(netfilter: &mut Socket) -> Vec<Finding> {
         (
             "nftables",
             Level::Fail,
-            "no published ports, no isolation, no way out for containers",
+            "published ports, network isolation and outbound container traffic do not work",
             Box::new(|t| {
                 t.base_chain("c", ChainKind::Filter, Hook::Forward, 0)
                     .rule("c", &Rule::new().input("lo").accept());
@@ -196,16 +196,16 @@ fn nftables(netfilter: &mut Socket) -> Vec<Finding> {
         (
             "nftables nat",
             Level::Fail,
-            "no published ports and no virtual addresses",
+            "published ports and virtual IPs do not work",
             Box::new(move |t| {
                 nat(Hook::Output)(t);
                 t.rule("c", &Rule::new().daddr(ip).dnat_to(ip, 1));
             }),
         ),
         (
-            "nftables nat of IPv6",
+            "nftables IPv6 nat",
             Level::Fail,
-            "no published ports: one table serves both families",
+            "published ports do not work, because IPv4 and IPv6 share one table",
             Box::new(move |t| {
                 nat(Hook::Output)(t);
                 t.rule("c", &Rule::new().daddr(Ipv6Addr::LOCALHOST).dnat_to(Ipv6Addr::LOCALHOST, 1));
@@ -214,7 +214,7 @@ fn nftables(netfilter: &mut Socket) -> Vec<Finding> {
         (
             "nftables fib",
             Level::Fail,
-            "no published ports",
+            "published ports do not work",
             Box::new(move |t| {
                 nat(Hook::Prerouting)(t);
                 t.rule("c", &Rule::new().to_this_host().accept());
@@ -223,7 +223,7 @@ fn nftables(netfilter: &mut Socket) -> Vec<Finding> {
         (
             "nftables numgen",
             Level::Fail,
-            "virtual addresses and the mesh can't spread over several tasks",
+            "virtual IPs and the routing mesh cannot balance across multiple tasks",
             Box::new(move |t| {
                 nat(Hook::Output)(t);
                 t.rule("c", &Rule::new().daddr(ip).dnat_random(&[ip, IpAddr::from([127, 0, 0, 2])]));
@@ -232,7 +232,7 @@ fn nftables(netfilter: &mut Socket) -> Vec<Finding> {
         (
             "nftables masquerade",
             Level::Fail,
-            "containers can't reach the outside",
+            "containers cannot reach external networks",
             Box::new(move |t| {
                 nat(Hook::Postrouting)(t);
                 t.rule("c", &Rule::new().masquerade());
@@ -241,7 +241,7 @@ fn nftables(netfilter: &mut Socket) -> Vec<Finding> {
         (
             "nftables reject",
             Level::Warn,
-            "a virtual address without tasks is silent instead of refused",
+            "connections to a virtual IP with no tasks time out instead of being rejected",
             Box::new(|t| {
                 t.base_chain("c", ChainKind::Filter, Hook::Output, 0)
                     .rule("c", &Rule::new().with(Expr::Reject(Unreachable::Host)));
@@ -258,7 +258,8 @@ fn nftables(netfilter: &mut Socket) -> Vec<Finding> {
             tried,
             level,
             cost,
-            "use a kernel with CONFIG_NF_TABLES and the NFT_ modules for it (Debian 12's has all)",
+            "use a kernel with CONFIG_NF_TABLES and its NFT_ modules (the Debian 12 kernel includes them \
+             all)",
         ));
     }
     findings
@@ -275,8 +276,9 @@ fn forwarding() -> Finding {
             "forwarding",
             Level::Warn,
             format!("net.ipv4.ip_forward is {}", other.unwrap_or("unreadable")),
-            "containers reach nothing outside until the daemon sets it, and nothing if something sets it back",
-            "sysctl -w net.ipv4.ip_forward=1, and keep it in /etc/sysctl.d",
+            "containers cannot reach external networks until the daemon enables forwarding, or if it is \
+             disabled again",
+            "run sysctl -w net.ipv4.ip_forward=1 and persist the setting in /etc/sysctl.d",
         ),
     }
 }
@@ -287,11 +289,12 @@ fn rp_filter() -> Finding {
             "rp_filter",
             Level::Warn,
             "net.ipv4.conf.all.rp_filter is 1 (strict)",
-            "the daemon sets its own links to loose; if something sets them back, replies of the routing mesh are dropped silently",
+            "the daemon sets its own interfaces to loose mode; if they are reset, routing mesh replies are \
+             silently dropped",
             "sysctl -w net.ipv4.conf.all.rp_filter=2",
         ),
         Some(other) => Finding::ok("rp_filter", format!("net.ipv4.conf.all.rp_filter is {other}")),
-        None => Finding::bad("rp_filter", Level::Warn, "it can't be read", "unknown", "mount /proc"),
+        None => Finding::bad("rp_filter", Level::Warn, "cannot be read", "unknown", "mount /proc"),
     }
 }
 
@@ -299,17 +302,18 @@ fn br_netfilter() -> Finding {
     match setting("net/bridge/bridge-nf-call-iptables").as_deref() {
         Some("1") => Finding::ok(
             "br_netfilter",
-            "bridged packets pass the packet filter; the host's own forward rules apply to containers of one network too",
+            "bridged packets traverse netfilter, so the host's forward rules also apply between containers \
+             on the same network",
         ),
         Some(_) | None => Finding::ok(
             "br_netfilter",
-            "bridged packets do not pass the packet filter; nothing of Gantry needs it",
+            "bridged packets bypass netfilter; Gantry does not require br_netfilter",
         ),
     }
 }
 
-/// Chains of other programs that drop forwarded packets unless one of their own rules accepts them. An accept
-/// in our table can't overrule that.
+/// Lists third-party forward chains with a drop policy. An accept verdict in Gantry's table cannot override
+/// them.
 pub(crate) fn dropping_chains(socket: &mut Socket) -> Result<Vec<String>, Error> {
     let chains = nft::base_chains(socket)?;
     let drops = |chain: &&nft::BaseChain| {
@@ -328,8 +332,9 @@ fn host_firewall() -> Finding {
             name,
             Level::Warn,
             format!("forwarded packets are dropped by default in chain {}", chains.join(", ")),
-            "containers reach the outside, and are reached through published ports, only as far as the host's own rules accept it",
-            "accept forwarding from and to Gantry's links there (for example: iifname \"gantry0\" accept; ct status dnat accept; ct state established,related accept)",
+            "outbound container traffic and published ports only work where the host's rules allow them",
+            "allow forwarding to and from Gantry's interfaces in that chain (for example: iifname \
+             \"gantry0\" accept; ct status dnat accept; ct state established,related accept)",
         ),
         Err(error) => Finding::bad(name, Level::Warn, crate::chain(&error), "unknown", "run as root"),
     }
@@ -348,14 +353,14 @@ fn conntrack() -> Finding {
         (Some(count), Some(max)) => Finding::ok("conntrack", format!("{count} of {max} entries are used")),
         (None, Some(max)) => Finding::ok("conntrack", format!("at most {max} entries")),
         (_, None) if Socket::netfilter().and_then(|mut socket| socket.connections()).is_ok() => {
-            // These settings are visible only in the first network namespace.
+            // These sysctls are only visible in the initial network namespace.
             Finding::ok("conntrack", "works")
         }
         (_, None) => Finding::bad(
             "conntrack",
             Level::Fail,
-            "connection tracking is missing",
-            "no published ports, no virtual addresses",
+            "connection tracking is unavailable",
+            "published ports and virtual IPs do not work",
             "load the modules: modprobe nf_conntrack nf_conntrack_netlink",
         ),
     }
@@ -382,22 +387,22 @@ fn mtu(scope: &Scope) -> Finding {
         Ok(Some((link, mtu))) if mtu < 1280 => Finding::bad(
             "MTU",
             Level::Warn,
-            format!("{link} carries packets of {mtu} bytes"),
-            "packets in overlay networks are smaller than 1230 bytes, below what IPv6 needs",
+            format!("{link} has an MTU of {mtu}"),
+            "the overlay network MTU is below 1230 bytes, which is too small for IPv6",
             "raise the MTU of the network between the nodes",
         ),
         Ok(Some((link, mtu))) => {
-            Finding::ok("MTU", format!("{link} carries {mtu} bytes, overlay networks {}", mtu - 50))
+            Finding::ok("MTU", format!("{link} has an MTU of {mtu}; overlay networks use {}", mtu - 50))
         }
         Ok(None) => Finding::bad(
             "MTU",
             Level::Warn,
-            "there is no link towards other nodes",
-            "1500 is assumed",
+            "no interface found for reaching other nodes",
+            "an MTU of 1500 is assumed",
             "give the node an address and a default route",
         ),
         Err(error) => {
-            Finding::bad("MTU", Level::Warn, crate::chain(&error), "1500 is assumed", "run as root")
+            Finding::bad("MTU", Level::Warn, crate::chain(&error), "an MTU of 1500 is assumed", "run as root")
         }
     }
 }
@@ -415,9 +420,9 @@ fn vxlan_port(scope: &Scope) -> Finding {
         (Err(error), None) => Finding::bad(
             &name,
             Level::Fail,
-            format!("can't be used: {error}"),
-            "no overlay networks and no routing mesh between nodes",
-            "end the process that has it (ss -lupn), or choose another port for the cluster",
+            format!("cannot be bound: {error}"),
+            "overlay networks and the routing mesh do not work between nodes",
+            "stop the process using the port (see ss -lupn), or choose another port for the cluster",
         ),
     }
 }
@@ -430,13 +435,13 @@ fn probe_port(scope: &Scope) -> Finding {
         Ok(_) => Finding::ok(&name, "is free for probes between nodes"),
         // A running daemon has bound it.
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            Finding::ok(&name, "is in use (by the daemon, when it runs in a cluster)")
+            Finding::ok(&name, "is in use (expected if the daemon is running in a cluster)")
         }
         Err(error) => Finding::bad(
             &name,
             Level::Warn,
-            format!("can't be used: {error}"),
-            "a blocked path between nodes is not noticed",
+            format!("cannot be bound: {error}"),
+            "blocked paths between nodes are not detected",
             "check the node's address",
         ),
     }

@@ -1,4 +1,5 @@
-//! Network drivers: how the containers of a network are connected on this node. A driver is chosen by its name.
+//! Network drivers, which determine how a network's containers are connected on this node. Drivers are
+//! selected by name.
 
 mod bridge;
 mod external;
@@ -17,86 +18,84 @@ use std::fmt::Debug;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Creates networks of one kind.
+/// A driver for one type of network.
 pub(crate) trait NetworkDriver: Sync {
-    /// The options that have an effect.
+    /// Returns the options that the driver supports.
     fn options(&self) -> &'static [&'static str];
 
-    /// Reads a specification that is complete. `default_link` is the name of the network's own link, if the
-    /// specification gives none.
+    /// Parses a complete spec. `default_link` names the network's interface if the spec does not.
     fn read(&self, spec: &NetworkSpec, default_link: &str) -> Result<Arc<dyn LocalNetwork>>;
 
-    /// Whether containers get addresses. Without them, every network of the kind would be the same, so only
-    /// the predefined one exists.
+    /// Returns whether containers get IP addresses. A driver without addresses has only its predefined
+    /// network, since any other would be identical.
     fn has_addresses(&self) -> bool {
         true
     }
 
-    /// Whether containers of the network reach others through a gateway. In a subnet with only two addresses
-    /// (RFC 3021), the gateway would take one of them.
+    /// Returns whether the network needs a gateway. In a point-to-point subnet (RFC 3021), a gateway would
+    /// use one of the two addresses.
     fn needs_gateway(&self, _spec: &NetworkSpec) -> bool {
         true
     }
 
-    /// Whether a network may have a subnet that the node itself uses.
+    /// Returns whether a network's subnets may overlap with the node's own.
     fn shares_subnets(&self) -> bool {
         false
     }
 }
 
-/// A network as its driver sees it. Decides without side effects, except in [`Self::check`] and
-/// [`Self::ensure_links`].
+/// A driver's view of a network. Only [`Self::check`] and [`Self::ensure_links`] have side effects.
 pub(crate) trait LocalNetwork: Debug + Send + Sync {
-    /// The subnets, one for each family.
+    /// Returns the subnet layouts, one per address family.
     fn layouts(&self) -> &[Layout] {
         &[]
     }
 
-    /// Whether it has no connection to the outside.
+    /// Returns whether the network is isolated from external networks.
     fn is_internal(&self) -> bool {
         false
     }
 
-    /// The link that was created only for this network, if there is one.
+    /// Returns the interface dedicated to this network, if any.
     fn own_link(&self) -> Option<&str> {
         None
     }
 
-    /// The link of the node on which it lies. Other networks may have the same.
+    /// Returns the parent interface on the node, which other networks may share.
     fn parent_link(&self) -> Option<&str> {
         None
     }
 
-    /// Refuses what the kernel of this node does not support.
+    /// Checks that the node's kernel supports the network.
     fn check(&self, _host: &Host) -> Result<()> {
         Ok(())
     }
 
-    /// Creates the links of the network on this node. Existing ones are corrected.
+    /// Creates the network's interfaces on this node, or reconciles existing ones.
     fn ensure_links(&self, _host: &Host, _common: &LinkDefaults<'_>) -> Result<()> {
         Ok(())
     }
 
-    /// How a container is connected. `publishes` says whether it has published ports.
+    /// Returns how to attach a container. `publishes` indicates whether it has published ports.
     fn wiring(&self, publishes: bool) -> Result<Wiring>;
 
-    /// Its entry in the node's table.
+    /// Returns the network's firewall settings, if it needs any.
     fn rules(&self) -> Option<BridgeRules> {
         None
     }
 
-    /// The host address of published ports that name none. `0.0.0.0` means all addresses of both families.
-    /// `None`: containers are not reached through the node.
+    /// Returns the default host IP for published ports, or `None` if the network cannot publish ports.
+    /// `0.0.0.0` means all IPv4 and IPv6 addresses.
     fn host_ip(&self) -> Option<IpAddr> {
         None
     }
 }
 
-/// What the links of all networks have in common.
+/// Interface settings common to all drivers.
 pub(crate) struct LinkDefaults<'a> {
-    /// Marks a link as the network's own.
+    /// The interface alias that marks a link as owned by the network.
     pub alias: &'a str,
-    /// The MTU of networks that set none.
+    /// Provider of the MTU for networks that do not set one.
     pub mtu: &'a dyn Fn() -> Result<u32>,
 }
 
@@ -109,13 +108,13 @@ impl LinkDefaults<'_> {
 /// How an endpoint is connected.
 #[derive(Debug, Clone)]
 pub(crate) enum Wiring {
-    /// By a veth pair with one end on a bridge. Without an MTU, it has that of the bridge.
+    /// A veth pair with one end on a bridge. The MTU defaults to the bridge's.
     Veth { bridge: String, mtu: Option<u32>, port: Port },
-    /// By a link on top of a link of this node.
+    /// A macvlan or ipvlan interface on a parent interface of the node.
     Sublink { parent: String, kind: Sublink, mtu: Option<u32> },
-    /// By a link that the plug-in of this name makes.
+    /// An interface created by the named plugin.
     Plugin { driver: String },
-    /// Not at all.
+    /// No interface.
     Nothing,
 }
 
@@ -129,7 +128,8 @@ const DRIVERS: [(&str, &dyn NetworkDriver); 6] = [
     ("none", &SpecialNetwork::Null),
 ];
 
-/// The names of the built-in drivers, as clients are told. `none` is only another word for `null`.
+/// Returns the built-in driver names reported to clients. `none` is omitted because it is an alias for
+/// `null`.
 pub fn names() -> Vec<&'static str> {
     let local = DRIVERS.into_iter().map(|(name, _)| name).filter(|name| *name != "none");
     let mut all: Vec<&str> = local.chain(["overlay"]).collect();
@@ -137,19 +137,19 @@ pub fn names() -> Vec<&'static str> {
     all
 }
 
-/// The built-in driver of this name. Networks that name none are bridges.
+/// Looks up a built-in driver. An empty name selects `bridge`.
 pub(crate) fn find(name: &str) -> Result<&'static dyn NetworkDriver> {
     let wanted = if name.is_empty() { "bridge" } else { name };
     let found = DRIVERS.into_iter().find(|(name, _)| *name == wanted);
     found.map(|(_, driver)| driver).ok_or_else(|| NetworkError::UnknownDriver(name.to_owned()))
 }
 
-/// The driver of this name. Each name that is not built in is that of a plug-in, which may be absent.
+/// Returns the driver for `name`. Unknown names are treated as plugins, which may not be installed.
 pub(crate) fn named(name: &str) -> &'static dyn NetworkDriver {
     find(name).unwrap_or(&external::Driver)
 }
 
-/// Reads a completed specification.
+/// Parses a complete spec with its driver.
 pub(crate) fn read(spec: &NetworkSpec, default_link: &str) -> Result<Arc<dyn LocalNetwork>> {
     if spec.config_only {
         return Ok(Arc::new(Template { name: spec.name.clone() }));
@@ -157,12 +157,12 @@ pub(crate) fn read(spec: &NetworkSpec, default_link: &str) -> Result<Arc<dyn Loc
     named(&spec.driver).read(spec, default_link)
 }
 
-/// The options of a request that have no effect here, as a sentence for the user.
+/// Returns a user-facing warning that lists the spec's ignored options, if any.
 pub fn ignored(spec: &NetworkSpec) -> Option<String> {
     let known = match spec.driver.as_str() {
-        // The cluster makes these networks.
+        // Overlay networks are created by the cluster and have no local driver.
         "overlay" => &[options::MTU, "encrypted"],
-        // A plug-in gets all options.
+        // Plugins receive all options.
         name => find(name).ok()?.options(),
     };
     options::ignored(spec, known)
@@ -225,7 +225,7 @@ mod tests {
         );
     }
 
-    /// Which addresses containers can have in a subnet with two addresses.
+    /// Checks which addresses containers can use in a point-to-point subnet.
     #[test]
     fn a_line_between_two_has_a_gateway_only_where_one_is_needed() {
         let gateway = |driver: &str, options: &[(&str, &str)]| {
@@ -253,7 +253,7 @@ mod tests {
             ignored(&NetworkSpec { driver: driver.into(), options, ..NetworkSpec::default() })
         };
         let told = ignored("", &["parent", "colour", options::ICC]).expect("a warning");
-        assert!(told.contains("driver bridge: colour, parent"), "{told}");
+        assert!(told.contains("bridge driver: colour, parent"), "{told}");
         assert_eq!(ignored("macvlan", &["parent"]), None);
         assert_eq!(ignored("overlay", &["encrypted"]), None);
         assert_eq!(ignored("weave", &["colour"]), None, "a plug-in gets all options");

@@ -1,5 +1,5 @@
-//! The plan of an endpoint: which address, MAC, names and wiring a sandbox gets in a network, and which ports
-//! of the node. Planning takes addresses and ports; [`give_back`] returns them.
+//! Endpoint planning: chooses a sandbox's IP addresses, MAC address, DNS names, wiring and host ports.
+//! Planning allocates addresses and ports, and [`give_back`] releases them.
 
 use crate::drivers::Wiring;
 use crate::error::{NetworkError, Result};
@@ -23,19 +23,19 @@ pub(crate) struct PlannedEndpoint {
     pub record: EndpointRecord,
     pub wiring: Wiring,
     pub wanted: Attachment,
-    /// A plug-in's routes: destinations, with their next hops.
+    /// Static routes from a plugin, as destination and next hop.
     pub routes: Vec<(Subnet, Option<IpAddr>)>,
 }
 
 impl PlannedEndpoint {
-    /// Settings of the interface: names below /proc/sys, with their values.
+    /// Returns the interface's sysctls, as paths relative to /proc/sys and their values.
     pub fn sysctls(&self) -> impl Iterator<Item = (String, &String)> {
         let interface = &self.record.endpoint.interface;
         self.wanted.sysctls.iter().map(|(name, value)| (options::sysctl_of(name, interface), value))
     }
 }
 
-/// The changes to the published ports in the table after a container's networks have changed.
+/// The port rules to remove and add after a container's networks change.
 #[derive(Debug, Default)]
 pub(crate) struct PortChange {
     pub gone: Vec<PortRule>,
@@ -43,7 +43,7 @@ pub(crate) struct PortChange {
 }
 
 impl Networks {
-    /// Takes the node's ports that a container publishes.
+    /// Allocates the host ports that a container publishes.
     pub(crate) fn plan_ports(&self, inner: &mut Inner, record: &mut SandboxRecord) -> Result<()> {
         if record.spec.publish.is_empty() {
             return Ok(());
@@ -60,8 +60,8 @@ impl Networks {
         Ok(())
     }
 
-    /// Directs the published ports to the network through which the container answers now. Without a network that leads
-    /// outside they are released, and taken again with the next such network.
+    /// Retargets published ports to the container's current gateway network. If it has no network with
+    /// external connectivity, the ports are released until it joins one.
     pub(crate) fn settle_ports(&self, inner: &mut Inner, record: &mut SandboxRecord) -> Result<PortChange> {
         let old = port_rules(record);
         let way = publish_target(inner, record);
@@ -130,7 +130,8 @@ impl Networks {
         let own = container.sysctls.iter().map(|(name, value)| (name.clone(), value));
         let of_endpoint =
             wanted.sysctls.iter().map(|(name, value)| (options::sysctl_of(name, &endpoint.interface), value));
-        // Others would find the address by the container's name, and get no answer. It stays if it was asked for, also by a port.
+        // Skip the IPv6 address if sysctls disable IPv6, or DNS would return an unreachable address. Keep it
+        // if it was requested explicitly or a published port needs it.
         let lacks_ipv6 = options::turns_ipv6_off(of_endpoint.chain(own), &endpoint.interface)
             && !wanted
                 .addresses
@@ -159,7 +160,7 @@ impl Networks {
         for subnet in &network.subnets {
             let Some(ip) = wanted.addresses.iter().copied().find(|ip| subnet.contains(*ip)) else {
                 return Err(NetworkError::Invalid(format!(
-                    "the cluster gave no address of subnet {subnet} in network {}",
+                    "the cluster did not allocate an address from subnet {subnet} in network {}",
                     network.name
                 )));
             };
@@ -174,7 +175,7 @@ impl Networks {
                 gateway: gateway.filter(|_| !network.internal),
             });
         }
-        // Other nodes compute the same address.
+        // Other nodes derive the same MAC address from the IP address.
         let first = endpoint.ips().next();
         endpoint.mac = first.map(|ip| Mac::of_ip(ip).to_string()).unwrap_or_default();
         let mtu = Some(self.overlay.mtu(&self.host, network)?);
@@ -184,8 +185,7 @@ impl Networks {
     }
 }
 
-/// Refuses published ports on a host address whose family the container does not have. Nothing could answer
-/// there.
+/// Rejects ports published on a host IP if the container has no address in that family.
 pub(crate) fn check_published(inner: &Inner, record: &SandboxRecord) -> Result<()> {
     let Some(way) = publish_target(inner, record) else { return Ok(()) };
     let asked = record.spec.publish.iter().filter_map(|port| Some((port, port.host_ip?)));
@@ -194,7 +194,8 @@ pub(crate) fn check_published(inner: &Inner, record: &SandboxRecord) -> Result<(
         if way.to(family).is_none() {
             let (container, port) = (&record.spec.name, port.container_port);
             return Err(NetworkError::Refused(format!(
-                "port {port} of container {container} can't be published at {ip}: the container has no {family} address"
+                "cannot publish port {port} of container {container} on {ip}: the container has no \
+                 {family} address"
             )));
         }
     }
@@ -205,7 +206,7 @@ pub(crate) fn check_published(inner: &Inner, record: &SandboxRecord) -> Result<(
 struct PublishTarget {
     /// The container's addresses.
     ips: Vec<IpAddr>,
-    /// The host address of ports that name none. `0.0.0.0` means all addresses of both families.
+    /// The default host IP for published ports. `0.0.0.0` means all IPv4 and IPv6 addresses.
     default_ip: IpAddr,
 }
 
@@ -214,7 +215,7 @@ impl PublishTarget {
         self.ips.iter().copied().find(|ip| IpFamily::from_address(*ip) == family)
     }
 
-    /// The host addresses of a published port, in the families that the container has.
+    /// Returns the host IPs to publish a port on, limited to the container's address families.
     fn host_ips(&self, port: &PortSpec) -> Vec<IpAddr> {
         let wanted = match port.host_ip {
             Some(ip) => vec![ip],
@@ -227,16 +228,15 @@ impl PublishTarget {
     }
 }
 
-/// The endpoints in the order in which they may give the default route: by priority, then by the network's name. Docker uses
-/// the same rule.
+/// Sorts endpoints by precedence for the default route: by priority, then by network name, as in Docker.
 pub(crate) fn by_precedence(endpoints: &[EndpointRecord]) -> Vec<&EndpointRecord> {
     let mut ordered: Vec<&EndpointRecord> = endpoints.iter().collect();
     ordered.sort_by_key(|e| (-e.endpoint.priority, &e.endpoint.network_name));
     ordered
 }
 
-/// In each family, ports lead to the first network with such an address and a way out. The default route leads through the
-/// same one: a program that answers a datagram takes the address from which that route starts.
+/// Selects the target of published ports: for each address family, the first network with such an address and
+/// external connectivity. This matches the default route, which determines the source address of UDP replies.
 fn publish_target(inner: &Inner, record: &SandboxRecord) -> Option<PublishTarget> {
     let mut way: Option<PublishTarget> = None;
     for e in by_precedence(&record.endpoints) {
@@ -266,13 +266,14 @@ fn finish_plan(endpoint: Endpoint, wiring: Wiring, wanted: &Attachment) -> Plann
     PlannedEndpoint { record, wiring, wanted: wanted.clone(), routes: Vec::new() }
 }
 
-/// The requested name of an interface, or the next one that is free and not requested for another.
+/// Returns the requested interface name, or else the next name that is neither in use nor requested by
+/// another endpoint.
 pub(crate) fn interface(record: &SandboxRecord, wanted: &Attachment, prefix: &str) -> Result<String> {
     let taken = |name: &str| record.endpoints.iter().any(|e| e.endpoint.interface == name);
     if let Some(name) = &wanted.interface {
         return if taken(name) {
             Err(NetworkError::Invalid(format!(
-                "interface name {name} for network {} is taken in container {}",
+                "interface name {name} for network {} is already in use in container {}",
                 wanted.network, record.spec.name
             )))
         } else {
@@ -284,7 +285,7 @@ pub(crate) fn interface(record: &SandboxRecord, wanted: &Attachment, prefix: &st
     Ok(names.find(|name| !taken(name) && !asked(name)).unwrap_or_default())
 }
 
-/// The DNS names of a container in a network.
+/// Returns a container's DNS names on a network.
 pub(crate) fn dns_names(container: &SandboxSpec, wanted: &Attachment) -> Vec<String> {
     let short = container.id.short().to_owned();
     let mut names = Vec::new();
@@ -296,8 +297,8 @@ pub(crate) fn dns_names(container: &SandboxSpec, wanted: &Attachment) -> Vec<Str
     names
 }
 
-/// Takes one address in each family of the network. `without` is left out, unless it is the only one. After an error, the addresses taken so far are in the
-/// endpoint.
+/// Allocates one address per family, skipping `without` unless it is the network's only family. On error,
+/// `endpoint` holds the addresses allocated so far.
 fn take_addresses(
     inner: &mut Inner,
     local: &LocalNetworkState,
@@ -307,7 +308,7 @@ fn take_addresses(
 ) -> Result<()> {
     let (network, layouts) = (&local.network.spec.name, local.driven.layouts());
     let without = without.filter(|family| layouts.iter().any(|layout| layout.subnet.family() != *family));
-    // A subnet of a family that the network does not have is no error, and neither is an address in it.
+    // Subnets of a disabled address family are tolerated, as are requested addresses within them.
     let configured: Vec<Subnet> =
         local.network.spec.ipam.config.iter().filter_map(|c| Subnet::parse(&c.subnet).ok()).collect();
     let is_known = |ip: &IpAddr| {
@@ -316,7 +317,8 @@ fn take_addresses(
     if let Some(ip) = wanted.addresses.iter().find(|ip| !is_known(ip)) {
         let subnets: Vec<String> = layouts.iter().map(|layout| layout.subnet.to_string()).collect();
         return Err(NetworkError::Invalid(format!(
-            "invalid endpoint settings: no configured subnet contains IP address {ip} (network {network} has {})",
+            "invalid endpoint settings: no configured subnet contains IP address {ip} (network {network} \
+             has {})",
             subnets.join(" and ")
         )));
     }
@@ -335,8 +337,8 @@ fn take_addresses(
     Ok(())
 }
 
-/// The requested address in this pool, or the container's last one, or any; `None` if there is no free
-/// address.
+/// Allocates the requested address, or else the container's previous address or any free one. Returns `None`
+/// if the pool is exhausted.
 fn take_address(pool: &mut Addresses, wanted: &Attachment, network: &str) -> Result<Option<IpAddr>> {
     let own = |ips: &[IpAddr]| ips.iter().copied().find(|ip| pool.subnet().contains(*ip));
     let last = own(&wanted.last).filter(|last| !wanted.kept.fixed.contains(last));
@@ -356,7 +358,8 @@ fn mac(wanted: &Attachment, address: Option<IpAddr>, wiring: &Wiring) -> Result<
     match wanted.mac.as_deref().filter(|text| !text.is_empty()) {
         None if shares_parents || matches!(wiring, Wiring::Plugin { .. }) => Ok(String::new()),
         Some(text) if shares_parents => Err(NetworkError::Invalid(format!(
-            "invalid MAC address {text}: in an ipvlan network containers have that of the parent link"
+            "invalid MAC address {text}: containers on an ipvlan network share the parent interface's MAC \
+             address"
         ))),
         None => Ok(address.map(|ip| Mac::of_ip(ip).to_string()).unwrap_or_default()),
         Some(text) => match Mac::parse(text) {
@@ -366,7 +369,7 @@ fn mac(wanted: &Attachment, address: Option<IpAddr>, wiring: &Wiring) -> Result<
     }
 }
 
-/// Returns an endpoint's addresses.
+/// Releases an endpoint's addresses.
 pub(crate) fn release(inner: &mut Inner, endpoint: &Endpoint) {
     let Some(local) = inner.networks.get_mut(&endpoint.network_id) else { return };
     for ip in endpoint.ips() {
@@ -378,7 +381,7 @@ pub(crate) fn release(inner: &mut Inner, endpoint: &Endpoint) {
     }
 }
 
-/// Returns addresses and ports of a sandbox.
+/// Releases a sandbox's addresses and ports.
 pub(crate) fn give_back(inner: &mut Inner, record: &SandboxRecord) {
     for e in &record.endpoints {
         release(inner, &e.endpoint);

@@ -1,10 +1,10 @@
-//! The errors of network requests, in the wording that Docker's clients know.
+//! Network errors, worded to match what Docker clients expect.
 
 use gantry_model::overlay::IpFamily;
 use std::io;
 use std::path::PathBuf;
 
-/// The kind of an error, which decides the HTTP status.
+/// The error category, which determines the HTTP status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorKind {
     /// No such object (404).
@@ -13,13 +13,13 @@ pub enum ErrorKind {
     Invalid,
     /// The request conflicts with an existing object (409).
     Conflict,
-    /// It is not allowed (403).
+    /// The operation is not permitted (403).
     Forbidden,
-    /// The system failed (500).
+    /// An internal error occurred (500).
     Internal,
 }
 
-/// A network request failed.
+/// An error from a network operation.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
     /// The network does not exist.
@@ -31,10 +31,10 @@ pub enum NetworkError {
     /// The sandbox does not exist.
     #[error("no network sandbox for container {0}")]
     NoSandbox(String),
-    /// The name is taken.
+    /// A network with this name already exists.
     #[error("network with name {0} already exists")]
     NameTaken(String),
-    /// The name is one of `bridge`, `host`, `none`.
+    /// The name is reserved for a predefined network, such as `bridge`, `host` or `none`.
     #[error("operation is not permitted on predefined {0} network")]
     Predefined(String),
     /// A predefined network can't be removed.
@@ -43,9 +43,9 @@ pub enum NetworkError {
     /// Containers still use the network.
     #[error("error while removing network: network {name} has active endpoints ({endpoints})")]
     InUse {
-        /// Name.
+        /// The network name.
         name: String,
-        /// `name:"c1" id:"0123"`, joined.
+        /// The active endpoints, each formatted as `name:"c1" id:"0123"`.
         endpoints: String,
     },
     /// The request is invalid.
@@ -54,12 +54,13 @@ pub enum NetworkError {
     /// The driver is unknown.
     #[error("could not find plugin {0} in v1 plugin registry: plugin not found")]
     UnknownDriver(String),
-    /// A plug-in cannot be used.
+    /// A plugin is unavailable or returned an error.
     #[error(transparent)]
     Plugin(#[from] gantry_plugin::Error),
     /// The subnet overlaps with another.
     #[error(
-        "invalid pool request: Pool overlaps with other one on this address space: {subnet} overlaps with {other}"
+        "invalid pool request: Pool overlaps with other one on this address space: {subnet} overlaps with \
+         {other}"
     )]
     Overlap {
         /// The requested subnet.
@@ -67,118 +68,118 @@ pub enum NetworkError {
         /// The subnet that it overlaps with.
         other: String,
     },
-    /// All pools are full.
+    /// No address pool has a free subnet.
     #[error("all predefined address pools have been fully subnetted")]
     PoolsExhausted,
     /// A network has no free address.
     #[error("no available {family} addresses on network {network}'s address pools")]
     AddressesExhausted {
-        /// The family without a free address.
+        /// The exhausted address family.
         family: IpFamily,
-        /// Network.
+        /// The network name.
         network: String,
     },
-    /// The requested address is taken.
+    /// The requested address is already in use.
     #[error("Address already in use: {address} on network {network}")]
     AddressTaken {
-        /// Address.
+        /// The requested IP address.
         address: String,
-        /// Network.
+        /// The network name.
         network: String,
     },
-    /// The container is already in that network.
+    /// The container is already connected to the network.
     #[error("endpoint with name {container} already exists in network {network}")]
     AlreadyConnected {
-        /// Container.
+        /// The container name.
         container: String,
-        /// Network.
+        /// The network name.
         network: String,
     },
-    /// The container is not in that network.
+    /// The container is not connected to the network.
     #[error("container {container} is not connected to network {network}")]
     NotConnected {
-        /// Container.
+        /// The container name.
         container: String,
-        /// Network.
+        /// The network name or ID, as requested.
         network: String,
     },
-    /// A running container can't join or leave `host` and some other networks.
+    /// The operation is not allowed, such as connecting a running container to `host`.
     #[error("{0}")]
     Refused(String),
     /// Another container already publishes the port.
     #[error("Bind for {address} failed: port is already allocated")]
     PortAllocated {
-        /// Host address with the port.
+        /// The host IP and port.
         address: String,
     },
-    /// A process of the host uses the port, or it can't be bound for another reason.
+    /// The host port could not be bound, typically because another process is using it.
     #[error("failed to bind host port {address}/{protocol}")]
     PortBind {
-        /// Host address with the port.
+        /// The host IP and port.
         address: String,
-        /// Protocol.
+        /// The transport protocol, such as `tcp`.
         protocol: String,
-        /// Cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// Someone else removed the bridge.
-    #[error("bridge {0} does not exist: a restart of the daemon makes it anew")]
+    /// The bridge was deleted externally.
+    #[error("bridge {0} does not exist: restart the daemon to recreate it")]
     NoBridge(String),
-    /// The kernel refused a change.
-    #[error("network {0}")]
+    /// A netlink request for the named object failed.
+    #[error("network operation failed ({0})")]
     Kernel(String, #[source] gantry_linux::netlink::Error),
     /// A namespace could not be created or entered.
-    #[error("network sandbox")]
+    #[error("network namespace operation failed")]
     NetNs(#[from] gantry_linux::netns::Error),
-    /// A kernel setting could not be written.
-    #[error("network setting")]
+    /// A sysctl could not be read or written.
+    #[error("failed to apply a network sysctl")]
     Sysctl(#[from] gantry_linux::sysctl::Error),
-    /// A file of the network layer could not be read or written.
-    #[error("{operation} {path}")]
+    /// A network state file could not be read or written.
+    #[error("failed to {operation} {path}")]
     File {
-        /// The failed action.
+        /// The operation that failed.
         operation: &'static str,
-        /// File.
+        /// The path of the file.
         path: PathBuf,
-        /// Cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// The content of a file could not be parsed.
-    #[error("read {path}")]
+    /// A network state file could not be parsed.
+    #[error("failed to read {path}")]
     Format {
-        /// File.
+        /// The path of the file.
         path: PathBuf,
-        /// Cause.
+        /// The underlying parse error.
         #[source]
         source: gantry_model::format::FormatError,
     },
     /// The resolver process failed.
-    #[error("DNS resolver: {operation}")]
+    #[error("DNS resolver: failed to {operation}")]
     Resolver {
-        /// The failed action.
+        /// The operation that failed.
         operation: &'static str,
-        /// Cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
     /// The forwarder process failed.
-    #[error("forwarder of published ports: {operation}")]
+    #[error("port forwarder: failed to {operation}")]
     Forwarder {
-        /// The failed action.
+        /// The operation that failed.
         operation: &'static str,
-        /// Cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// The kernel returned no random bytes.
-    #[error("draw a random id")]
+    /// The kernel's random number generator failed.
+    #[error("failed to generate a random ID")]
     Random(#[source] io::Error),
 }
 
 impl NetworkError {
-    /// The kind of this error.
+    /// Returns the category of this error.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::NotFound(_) | Self::NoSandbox(_) => ErrorKind::NotFound,
@@ -211,7 +212,7 @@ impl NetworkError {
     }
 }
 
-/// Turns a netlink error into ours, with the object of the request.
+/// Returns a closure that wraps a netlink error with the name of the affected object.
 pub(crate) fn kernel(object: impl Into<String>) -> impl FnOnce(gantry_linux::netlink::Error) -> NetworkError {
     let object = object.into();
     move |error| NetworkError::Kernel(object, error)

@@ -1,4 +1,4 @@
-//! The content of a container's `/etc/hosts` and `/etc/resolv.conf`. Pure.
+//! Generates a container's `/etc/hosts` and `/etc/resolv.conf`. Performs no I/O.
 
 use crate::sandbox::{DnsSettings, SandboxSpec};
 use std::fmt::Write;
@@ -10,11 +10,11 @@ pub const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 /// The parts of a resolv.conf that we use.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResolvConf {
-    /// Servers.
+    /// The `nameserver` addresses.
     pub servers: Vec<IpAddr>,
     /// Search domains.
     pub search: Vec<String>,
-    /// Options.
+    /// Resolver options, such as `ndots:0`.
     pub options: Vec<String>,
 }
 
@@ -26,8 +26,7 @@ impl ResolvConf {
             let mut words = line.split_whitespace();
             match words.next() {
                 Some("nameserver") => {
-                    // The address of a link-local server has a zone, which is meaningless in another
-                    // namespace.
+                    // This skips link-local servers, whose zone ID is meaningless in another namespace.
                     conf.servers.extend(words.next().and_then(|word| word.parse::<IpAddr>().ok()));
                 }
                 Some("search" | "domain") => conf.search = words.map(str::to_owned).collect(),
@@ -52,7 +51,7 @@ impl ResolvConf {
         text
     }
 
-    /// Replaces the node's settings with the container's own where it has some.
+    /// Overrides the node's settings with any that the container specifies.
     fn with(mut self, settings: &DnsSettings) -> Self {
         if !settings.servers.is_empty() {
             self.servers.clone_from(&settings.servers);
@@ -67,8 +66,8 @@ impl ResolvConf {
     }
 }
 
-/// A resolv.conf for a container that uses the node's servers directly. A container can't reach servers on
-/// the node's loopback. If there are no others, it gets public ones, as with Docker.
+/// Generates `resolv.conf` for a container that queries the node's DNS servers directly. Loopback servers are
+/// omitted because the container cannot reach them. If none remain, public servers are used, as in Docker.
 pub fn direct_resolv_conf(node: &ResolvConf, settings: &DnsSettings) -> String {
     let mut conf = node.clone();
     conf.servers.retain(|server| !server.is_loopback());
@@ -79,7 +78,7 @@ pub fn direct_resolv_conf(node: &ResolvConf, settings: &DnsSettings) -> String {
     conf.print()
 }
 
-/// A resolv.conf for a container that uses our resolver.
+/// Generates `resolv.conf` for a container that uses the embedded resolver.
 pub fn own_resolv_conf(node: &ResolvConf, settings: &DnsSettings) -> String {
     let mut conf = node.clone().with(settings);
     conf.servers = vec![IpAddr::V4(RESOLVER)];
@@ -90,7 +89,7 @@ pub fn own_resolv_conf(node: &ResolvConf, settings: &DnsSettings) -> String {
     conf.print()
 }
 
-/// A container's hosts file.
+/// Generates a container's `/etc/hosts`.
 pub fn hosts(spec: &SandboxSpec, addresses: &[IpAddr], host_gateways: &[IpAddr]) -> String {
     let mut text = String::from("127.0.0.1\tlocalhost\n");
     if !crate::options::turns_ipv6_off(spec.sysctls.iter().map(|(name, value)| (name.clone(), value)), "lo") {
@@ -101,7 +100,7 @@ pub fn hosts(spec: &SandboxSpec, addresses: &[IpAddr], host_gateways: &[IpAddr])
         "" => hostname.to_owned(),
         domain => format!("{hostname}.{domain}"),
     };
-    // The host name may include the domain.
+    // The hostname may include the domain.
     let names = match whole.split_once('.') {
         Some((short, _)) if !short.is_empty() => format!("{whole} {short}"),
         _ => whole,

@@ -1,36 +1,39 @@
-//! The node's nftables table as a function of its networks, published ports and mesh. Pure: the result is a
-//! transaction.
+//! Builds nftables transactions from the node's networks, published ports and routing mesh. Performs no I/O.
 //!
-//! The table belongs to Gantry alone, and the host's tables are not touched. Users put their own rules into
-//! the chain `gantry-user`. Forwarded packets pass it first, and it is never flushed. It sees a published
-//! port with the container's address. The host's own forward chains also apply, because our table never
-//! overrules another table's drop.
+//! Gantry owns its table exclusively and never modifies the host's tables. Custom rules belong in the
+//! `gantry-user` chain, which forwarded packets traverse first and which is never flushed. It sees traffic to
+//! published ports after DNAT. The host's forward chains also apply, because one table cannot override
+//! another table's drop verdict.
 //!
-//! | chain | hook | what it does |
-//! |---|---|---|
-//! | `raw` | prerouting, raw | keeps packets from our links away from 127.0.0.0/8 (the links have `route_localnet`) |
-//! | `mesh-mark` | prerouting, mangle | allows only nodes to use mesh addresses; remembers the entry node of a connection; marks its replies |
-//! | `prerouting`, `output` | dstnat | published ports |
-//! | `input` | filter | refuses mesh ports without a task; keeps containers away from the tunnels' port |
-//! | `mesh-unmark` | forward, mangle | removes the mark, which would otherwise affect the route of the outer VXLAN packet |
-//! | `mesh-refuse` | output, route | sends refusals back through the entry node, to which the client sent its request |
-//! | `mesh-leave` | postrouting, mangle | removes the mark of these refusals |
-//! | `forward` | filter | isolation |
-//! | `postrouting` | srcnat | masquerade |
+//! The base chains and their hooks are:
 //!
-//! The table is for both families. Sets with addresses exist once for each family; those for IPv6 have a `6`
-//! at the end of their name.
+//! - `raw` (prerouting, raw): drops packets from Gantry's links to 127.0.0.0/8, which `route_localnet` would
+//!   otherwise allow.
+//! - `mesh-mark` (prerouting, mangle): restricts mesh addresses to nodes, records each connection's entry
+//!   node and marks its replies.
+//! - `prerouting`, `output` (dstnat): translate published ports.
+//! - `input` (filter): rejects mesh ports with no tasks, and blocks containers from the VXLAN port.
+//! - `mesh-unmark` (forward, mangle): clears the mark, which would otherwise affect routing of the outer
+//!   VXLAN packet.
+//! - `mesh-refuse` (output, route): routes rejections back through the entry node that the client connected
+//!   to.
+//! - `mesh-leave` (postrouting, mangle): clears the mark on those rejections.
+//! - `forward` (filter): isolates networks.
+//! - `postrouting` (srcnat): masquerades outgoing traffic.
 //!
-//! A service that can have no task is woken by its first connection. This one is led to the node's router, which waits
-//! for a task. The router learns from the kernel where the client wanted to go.
+//! The table handles both IPv4 and IPv6. Sets that contain addresses exist once per family, with a `6` suffix
+//! for IPv6.
 //!
-//! The ports of the mesh and their tasks are elements of maps ([`crate::load_balance`]). If nothing else changes,
-//! [`follow`] writes only the difference.
+//! A service that has scaled to zero is woken by its first connection. The connection is redirected to the
+//! node's reverse proxy, which gets the original destination from the kernel and waits for a task.
 //!
-//! 127.0.0.1:PORT works through `route_localnet` on our links, not through a proxy process. So nothing is
-//! copied, and it continues to work while the daemon is not running. For [::1]:PORT a route does the same
-//! ([`crate::host`]). The exception is a kernel that filters bridged IPv6 packets (br_netfilter). There,
-//! replies would carry ::1 over the wire, so the port refuses at once and clients use 127.0.0.1.
+//! Mesh ports and their tasks are stored as map elements ([`crate::load_balance`]). If nothing else has
+//! changed, [`follow`] writes only the difference.
+//!
+//! `127.0.0.1:PORT` works through `route_localnet` rather than a userland proxy, so no data is copied and it
+//! keeps working while the daemon is down. A route does the same for `[::1]:PORT` ([`crate::host`]), unless
+//! the kernel filters bridged IPv6 packets (br_netfilter). In that case replies would carry `::1` on the
+//! wire, so connections are rejected immediately and clients fall back to 127.0.0.1.
 
 use crate::load_balance;
 use gantry_linux::netlink::ip_bytes;
@@ -44,32 +47,33 @@ use gantry_model::overlay::{MESH_POOL, MESH_POOL_6, Subnet, WAKE_PORT};
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The chain for the user's own rules.
+/// Name of the chain for user-defined rules.
 pub const USER_CHAIN: &str = "gantry-user";
 /// Ports that are published on all addresses.
 const PORTS: [&str; 2] = ["ports", "ports6"];
 /// Ports that are published on one address.
 const PORTS_AT: [&str; 2] = ["ports-at", "ports-at6"];
-/// Published IPv6 ports that are refused at [::1] if it can't be translated.
+/// Published IPv6 ports to reject on `::1` when that address cannot be translated.
 const LOOPBACK: &str = "loopback6";
 const LINKS: &str = "links";
-/// The families, in the order of the names of their sets.
+/// The address families, in the same order as the per-family set names.
 pub(crate) const FAMILIES: [Family; 2] = [Family::Ip, Family::Ip6];
-/// Ports of the mesh.
+/// Ports published through the routing mesh.
 const MESH_PORTS: &str = "mesh-ports";
-/// Ports of the mesh that answer only at the addresses in [`MESH_AT`].
+/// Mesh ports that are published only on the addresses in [`MESH_AT`].
 const MESH_LIMITED: &str = "mesh-limited";
 /// Address, protocol and port of the ports in [`MESH_LIMITED`].
 const MESH_AT: [&str; 2] = ["mesh-at", "mesh-at6"];
 /// Maps protocol, port and slot to the target of connections that enter at this node.
 const MESH_ENTRY: [&str; 2] = ["mesh-entry", "mesh-entry6"];
-/// The same for connections that entered at another node.
+/// Maps protocol, port and slot to the target of connections that entered at another node.
 const MESH_LOCAL: [&str; 2] = ["mesh-local", "mesh-local6"];
-/// Ports of the mesh whose connections wait for a task while there is none.
+/// Mesh ports whose connections are held until a task starts.
 const WAKE_PORTS: &str = "wake-ports";
-/// Links, each with the virtual addresses of services whose connections from there do. Nobody else may reach them.
+/// Pairs of link and virtual IP whose connections are held until a task starts. The virtual IPs must not be
+/// reachable from other links.
 const WAKE_AT: [&str; 2] = ["wake-at", "wake-at6"];
-/// Upper half of the marks of mesh connections. The lower half is the index of the entry node.
+/// Upper 16 bits of a mesh connection's mark. The lower 16 bits hold the entry node's index.
 pub const MESH_MARK: u32 = 0x6779_0000;
 const MESH_MARK_MASK: u32 = 0xffff_0000;
 /// Protocol numbers.
@@ -78,14 +82,14 @@ pub(crate) const UDP: u8 = 17;
 /// The network 127.0.0.0/8.
 const LOOPBACK_NET: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 0);
 
-/// The data from which the table is made.
+/// The inputs from which the nftables table is generated.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeRules {
-    /// Bridges.
+    /// Firewall settings for each bridge.
     pub bridges: Vec<BridgeRules>,
     /// Published ports.
     pub ports: Vec<PortRule>,
-    /// Mesh.
+    /// The routing mesh, if it is active on this node.
     pub mesh: Option<MeshRules>,
     /// Whether the kernel filters bridged IPv6 packets.
     pub bridge_filter: bool,
@@ -93,36 +97,36 @@ pub struct NodeRules {
     pub tunnel_port: Option<u16>,
 }
 
-/// The name of the set for an address's family.
+/// Selects the set name for the address family of `ip`.
 fn of_family(names: [&'static str; 2], ip: IpAddr) -> &'static str {
     names[usize::from(ip.is_ipv6())]
 }
 
-/// One bridge.
+/// Firewall settings for one bridge.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BridgeRules {
-    /// Name of its link.
+    /// Name of the bridge interface.
     pub link: String,
-    /// Subnets.
+    /// The subnets attached to the bridge.
     pub subnets: Vec<Subnet>,
-    /// Whether containers may talk to each other.
+    /// Whether inter-container communication is allowed.
     pub icc: bool,
     /// Whether the node masquerades outgoing traffic.
     pub masquerade: bool,
-    /// The addresses behind which it does so, at most one in each family. The default is that of the outgoing link.
+    /// SNAT source addresses, at most one per address family. Defaults to the outgoing interface's address.
     pub sources: Vec<IpAddr>,
-    /// Whether it has no connection to the outside.
+    /// Whether the bridge is isolated from external networks.
     pub internal: bool,
-    /// Virtual addresses whose connections come here while their service has no task.
+    /// Virtual IPs whose connections are held on this node while their service has no tasks.
     pub wakes: Vec<IpAddr>,
 }
 
-/// One published port.
+/// The DNAT mapping for a published port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PortRule {
-    /// Host address. The unspecified address means all.
+    /// The host IP, or the unspecified address for all host addresses.
     pub host_ip: IpAddr,
-    /// Protocol number.
+    /// IP protocol number.
     pub protocol: u8,
     /// Host port.
     pub host_port: u16,
@@ -139,29 +143,29 @@ pub struct MeshRules {
     pub entries: Vec<(IpAddr, u16)>,
     /// Address of each other node, and its mesh network of the same family.
     pub others: Vec<(IpAddr, Subnet)>,
-    /// Ports.
+    /// The ports published through the mesh.
     pub ports: Vec<MeshPortRules>,
 }
 
-/// One port of the mesh.
+/// A port published through the routing mesh.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MeshPortRules {
-    /// Protocol number.
+    /// IP protocol number.
     pub protocol: u8,
     /// Published port.
     pub published: u16,
-    /// The only address at which it answers clients; `None` means all.
+    /// The host IP on which the port accepts connections, or `None` for all addresses.
     pub host_ip: Option<IpAddr>,
-    /// The targets of connections that enter at this node: for each task a mesh address or a local container,
-    /// with its port.
+    /// Targets for connections that enter at this node, one per task: a mesh address or local container
+    /// address, and a port.
     pub entry: Vec<(IpAddr, u16)>,
-    /// The targets of connections that entered at another node: local containers. If none of them accepts
-    /// requests, the entry node has not learned that yet. Then they go to other nodes, or to a container that
-    /// still runs.
+    /// Targets for connections that entered at another node, normally local containers. If none is accepting
+    /// requests, the entry node's state is stale, so this lists other nodes or a container that is still
+    /// running.
     pub local: Vec<(IpAddr, u16)>,
-    /// Tasks that were told to stop but still run. They keep their open connections, but get no new ones.
+    /// Draining tasks, which keep their established connections but receive no new ones.
     pub leaving: Vec<(IpAddr, u16)>,
-    /// Whether connections wait at this node's router while there is no task.
+    /// Whether this node's reverse proxy holds connections while the service has no tasks.
     pub wakes: bool,
 }
 
@@ -179,7 +183,7 @@ fn port_map(family: Family, with_address: bool) -> Set {
 }
 
 impl PortRule {
-    /// Its elements, each with the name of its set.
+    /// Returns the port's set elements, each paired with its set name.
     fn elements(self) -> impl Iterator<Item = (&'static str, Element)> {
         let port = protocol_and_port(self.protocol, self.host_port);
         let at_all = self.host_ip.is_unspecified();
@@ -193,17 +197,17 @@ impl PortRule {
     }
 }
 
-/// Adds ports to the table.
+/// Builds a transaction that adds published ports.
 pub fn add_ports(table: &str, ports: &[PortRule]) -> Transaction {
     replace_ports(table, &[], ports)
 }
 
-/// Removes ports from the table.
+/// Builds a transaction that removes published ports.
 pub fn delete_ports(table: &str, ports: &[PortRule]) -> Transaction {
     replace_ports(table, ports, &[])
 }
 
-/// Replaces ports in one transaction, so that no connection finds the table without them.
+/// Builds a transaction that replaces published ports atomically, so that no connection is missed.
 pub fn replace_ports(table: &str, gone: &[PortRule], new: &[PortRule]) -> Transaction {
     let mut t = Transaction::new(Family::Inet, table);
     for (set, element) in gone.iter().flat_map(|port| port.elements()) {
@@ -215,7 +219,7 @@ pub fn replace_ports(table: &str, gone: &[PortRule], new: &[PortRule]) -> Transa
     t
 }
 
-/// The targets of one family.
+/// Filters `targets` by address family.
 fn targets_for_family(family: Family, targets: &[(IpAddr, u16)]) -> impl Iterator<Item = &(IpAddr, u16)> {
     targets.iter().filter(move |(ip, _)| Family::for_ip(*ip) == family)
 }
@@ -225,8 +229,8 @@ impl MeshPortRules {
         protocol_and_port(self.protocol, self.published)
     }
 
-    /// Its elements in the sets [`MESH_LIMITED`], [`MESH_AT`] and [`WAKE_PORTS`], and in the maps [`MESH_ENTRY`] and
-    /// [`MESH_LOCAL`].
+    /// Returns the port's elements for the sets [`MESH_LIMITED`], [`MESH_AT`] and [`WAKE_PORTS`] and the maps
+    /// [`MESH_ENTRY`] and [`MESH_LOCAL`].
     fn elements(&self) -> Vec<(&'static str, Vec<Element>)> {
         let of = |names: [&'static str; 2], targets: &[(IpAddr, u16)]| {
             FAMILIES.map(|family| {
@@ -246,8 +250,8 @@ impl MeshPortRules {
     }
 }
 
-/// The difference between two tables, if only ports of the mesh differ. (The ports of containers are changed
-/// by [`add_ports`] and [`delete_ports`].)
+/// Builds an incremental update from `old` to `new`, or returns `None` if anything other than mesh ports
+/// differs. Container ports are ignored, since [`add_ports`] and [`delete_ports`] update them.
 pub fn follow(name: &str, old: &NodeRules, new: &NodeRules) -> Option<Transaction> {
     let mut t = Transaction::new(Family::Inet, name);
     let (was, is) = match (&old.mesh, &new.mesh) {
@@ -285,18 +289,18 @@ pub fn follow(name: &str, old: &NodeRules, new: &NodeRules) -> Option<Transactio
     Some(t)
 }
 
-/// Whether an existing table may stay.
+/// How to treat an existing table when rewriting it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TableInit {
     /// Keep the table and the user's chain, and replace everything else.
     Keep,
-    /// Delete first what the table has, because another version made it with other sets or chains. The user's chain stays.
+    /// First delete the given sets and chains, which another Gantry version created. The user chain is kept.
     Other(Contents),
     /// Delete the whole table first.
     Fresh,
 }
 
-/// A transaction that writes the whole table.
+/// Builds a transaction that writes the whole table.
 pub fn table(name: &str, rules: &NodeRules, start: TableInit) -> Transaction {
     let mut t = Transaction::new(Family::Inet, name);
     match start {
@@ -366,7 +370,7 @@ fn mesh_sets(t: &mut Transaction, mesh: Option<&MeshRules>) {
     }
 }
 
-/// Which numbers of targets occur in [`MESH_ENTRY`] and [`MESH_LOCAL`], for one family.
+/// Returns the distinct target counts in [`MESH_ENTRY`] and [`MESH_LOCAL`] for one address family.
 fn mesh_counts(mesh: &MeshRules, family: Family) -> [load_balance::Counts; 2] {
     [
         load_balance::counts(mesh.ports.iter().map(|port| targets_for_family(family, &port.entry).count())),
@@ -434,7 +438,7 @@ fn raw(t: &mut Transaction, rules: &NodeRules) {
         is_mesh_mark(rule.reply().with(mark.clone())).with(mark.clone()).with(Expr::SetMark { from: R0 })
     };
     t.rule("mesh-mark", &back(Rule::new().input_in(LINKS)));
-    // These are replies to connections that were passed on to a third node.
+    // Replies on connections that were forwarded to a third node.
     t.rule("mesh-mark", &back(Rule::new().input(&mesh.link)));
     t.rule("mesh-refuse", &back(Rule::new()));
     for chain in ["mesh-unmark", "mesh-leave"] {
@@ -453,8 +457,8 @@ fn is_mesh_mark(rule: Rule) -> Rule {
 }
 
 fn nat(t: &mut Transaction, rules: &NodeRules) {
-    // Translated packets never get here. The socket that holds the port would accept the others, and never
-    // answer.
+    // Reject untranslated packets (translated ones never reach this chain). Otherwise the socket that
+    // reserves the port would accept them and never respond.
     let mut refuse = |closed: Rule, ports: &str| {
         let lookup = Expr::Lookup { set: SetRef::Named(ports.into()), key: R0, to: None, invert: false };
         let closed = closed.ct_state(state::NEW).load_protocol(R0).load_dport(R0 + 1).with(lookup);
@@ -468,8 +472,8 @@ fn nat(t: &mut Transaction, rules: &NodeRules) {
         refuse(Rule::new(), MESH_PORTS);
         t.rule("prerouting", &Rule::new().input(&mesh.link).with(goto("mesh-in")));
     }
-    // The node's own connections were translated on their way out. So this packet is from a neighbour, and the kernel
-    // would refuse its address only after the translation.
+    // Local connections are translated in the output chain, so this packet came from a neighbor. The kernel
+    // only checks for a loopback destination after DNAT, so leave it untranslated.
     t.rule("prerouting", &Rule::new().daddr_in(LOOPBACK_NET, 8).with(Expr::Verdict(Verdict::Return)));
     for chain in ["prerouting", "output"] {
         t.rule(chain, &Rule::new().to_this_host().jump("published"));
@@ -477,7 +481,7 @@ fn nat(t: &mut Transaction, rules: &NodeRules) {
     published(t, rules.mesh.as_ref(), rules.bridge_filter);
 }
 
-/// The rules that look up the targets.
+/// Adds the DNAT rules for published ports.
 fn published(t: &mut Transaction, mesh: Option<&MeshRules>, bridge_filter: bool) {
     if bridge_filter {
         t.rule("published", &Rule::new().daddr(Ipv6Addr::LOCALHOST).with(Expr::Verdict(Verdict::Return)));
@@ -489,7 +493,8 @@ fn published(t: &mut Transaction, mesh: Option<&MeshRules>, bridge_filter: bool)
         rule.protocol(TCP).with(port).with(Expr::Redirect { port: R0 })
     };
     for (at, family) in WAKE_AT.into_iter().zip(FAMILIES) {
-        // A link's name takes four registers. The test of the family uses the first one, too.
+        // An interface name occupies four registers. Load it last, because the family check also uses the
+        // first.
         let rule = Rule::new().load_daddr(family, R0 + 4);
         let rule = rule.with(Expr::Meta { key: MetaKey::InputName, to: R0 });
         t.rule("published", &wake(rule.with(lookup(at, false))));
@@ -520,7 +525,7 @@ fn published(t: &mut Transaction, mesh: Option<&MeshRules>, bridge_filter: bool)
             }
         }
     }
-    // Ports with a task don't get here.
+    // Only ports with no tasks reach this rule.
     let port = Rule::new().load_protocol(R0).load_dport(R0 + 1);
     t.rule("published", &wake(port.with(lookup(WAKE_PORTS, false))));
 }
@@ -554,7 +559,8 @@ fn forward(t: &mut Transaction, rules: &NodeRules) {
     }
     t.rule("forward", &Rule::new().output_in(LINKS).ct_status(STATUS_DNAT).accept());
     t.rule("forward", &Rule::new().output_in(LINKS).drop());
-    // A node puts whatever arrives there into any of its overlay networks. Masqueraded, it would even seem to come from a node.
+    // Block containers from the VXLAN port, through which they could inject packets into any overlay network.
+    // After masquerading, those packets would even appear to come from a node.
     if let Some(port) = rules.tunnel_port {
         let of_container = Rule::new().input_in(LINKS).protocol(UDP).dport(port).drop();
         t.rule("forward", &of_container).rule("input", &of_container);
@@ -581,8 +587,8 @@ fn postrouting(t: &mut Transaction, rules: &NodeRules) {
     for (bridge, subnet) in rules.bridges.iter().flat_map(|b| b.subnets.iter().map(move |subnet| (b, subnet)))
     {
         let (link, ip, prefix) = (bridge.link.as_str(), subnet.address(), subnet.prefix());
-        // A container may call a published port of a neighbour, or its own. Without this rule, the reply
-        // would bypass the translation.
+        // Hairpin NAT: when a container connects to its own or a neighbor's published port, the reply would
+        // otherwise bypass the translation.
         let hairpin = Rule::new().saddr_in(ip, prefix).output(link).ct_status(STATUS_DNAT);
         t.rule("postrouting", &hairpin.masquerade());
         if bridge.masquerade && !bridge.internal {

@@ -1,7 +1,9 @@
-//! The forwarder: the process that brings published ports into a node that is apart, also while the daemon is not running.
+//! The port forwarder: a process that relays published ports into a node's isolated network namespace, even
+//! while the daemon is down.
 //!
-//! No rule of the node's namespace sees a packet for the host. So the daemon binds each port on the host, and gives the socket
-//! to the forwarder, which is inside. pasta can't do this, because it takes its ports only at its start.
+//! Packets sent to the host never reach the rules in that namespace. The daemon therefore binds each port on
+//! the host and passes the socket to the forwarder, which runs inside. pasta cannot do this, because its
+//! ports are fixed at startup.
 
 mod relay;
 
@@ -20,7 +22,7 @@ use std::sync::Arc;
 
 const IDENTITY: Identity = Identity { name: "forwarder", version: "1" };
 
-/// One published port.
+/// A mapping from a host address to a container address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Forward {
     pub protocol: Transport,
@@ -30,15 +32,16 @@ pub(crate) struct Forward {
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
-    /// Close all others. The reply has those that it lacks.
+    /// Close all ports except these. The reply lists the ones that are not being served yet.
     Keep(Vec<Forward>),
-    /// Serve the socket that comes with this.
+    /// Serve a port on the socket attached to the request.
     Add(Forward),
 }
 
 type Reply = std::result::Result<Vec<Forward>, RemoteError>;
 
-/// An error of the forwarder process. It is sent as a plain string, because the process may be of another release.
+/// An error from the forwarder process. It is sent as a plain string because the process may be from a
+/// different release.
 #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
 #[serde(transparent)]
 #[error("{message}")]
@@ -46,11 +49,11 @@ struct RemoteError {
     message: String,
 }
 
-/// The daemon's side.
+/// The daemon's client for the forwarder process.
 #[derive(Debug)]
 pub(crate) struct Forwarder {
     process: Arc<Supervisor>,
-    /// Whether the process was reached. The lock keeps an older list from following a newer one.
+    /// Whether the daemon has connected to the process. The lock also prevents updates from being reordered.
     is_ready: Mutex<bool>,
 }
 
@@ -61,7 +64,6 @@ impl Forwarder {
         Some(Self { process, is_ready: Mutex::new(false) })
     }
 
-    /// The supervisor of the process.
     pub fn supervisor(&self) -> Arc<Supervisor> {
         Arc::clone(&self.process)
     }
@@ -86,12 +88,14 @@ impl Forwarder {
         if !*is_ready {
             return Ok(());
         }
-        let failed = |source| NetworkError::Forwarder { operation: "give it the ports", source };
+        let failed = |source| NetworkError::Forwarder { operation: "update the published ports", source };
         for forward in self.ask(&Request::Keep(wanted()), &[]).map_err(failed)? {
             match socket_for(&forward) {
                 Ok(socket) => drop(self.ask(&Request::Add(forward), &[socket.as_fd()]).map_err(failed)?),
-                // One port that somebody else has must not stop the others.
-                Err(error) => tracing::warn!(port = %forward.from, %error, "a published port leads nowhere"),
+                // A port that is in use must not prevent the others from being forwarded.
+                Err(error) => {
+                    tracing::warn!(port = %forward.from, %error, "failed to forward a published port")
+                }
             }
         }
         Ok(())

@@ -1,5 +1,4 @@
-//! The node's side of the kernel: the netlink sockets of the node's namespace, and the operations that use
-//! them.
+//! Netlink operations in the node's network namespace.
 
 use crate::error::{NetworkError, Result, kernel};
 use crate::firewall::{self, NodeRules, PortRule, TableInit, UDP};
@@ -16,7 +15,8 @@ use parking_lot::Mutex;
 use std::net::{IpAddr, Ipv6Addr};
 use std::os::fd::AsFd;
 
-/// The node's namespace. Calls may come from any thread, whatever namespace that thread is in.
+/// A handle to the node's network namespace. It can be used from any thread, regardless of that thread's
+/// namespace.
 #[derive(Debug)]
 pub struct Host {
     netns: NetNs,
@@ -29,15 +29,15 @@ pub struct Host {
 /// A veth pair between a container and a bridge.
 #[derive(Debug, Clone, Copy)]
 pub struct VethPair<'a> {
-    /// Name of the node's end.
+    /// Name of the host end.
     pub link: &'a str,
     /// Name of the container's end.
     pub interface: &'a str,
     /// MAC address of the container's end.
     pub mac: Mac,
-    /// Largest packet.
+    /// MTU of both ends, in bytes.
     pub mtu: u32,
-    /// The bridge for the node's end.
+    /// The bridge to attach the host end to.
     pub bridge: &'a str,
     /// The container's addresses.
     pub addresses: &'a [Subnet],
@@ -45,13 +45,13 @@ pub struct VethPair<'a> {
     pub port: Port,
 }
 
-/// The parent and the id of the VLAN that a name such as `eth0.10` stands for.
+/// Parses a VLAN interface name such as `eth0.10` into its parent and VLAN ID.
 pub(crate) fn vlan_of(name: &str) -> Option<(&str, u16)> {
     let (parent, id) = name.rsplit_once('.')?;
     Some((parent, id.parse().ok().filter(|id| (1..4095).contains(id))?))
 }
 
-/// A link on top of a parent link.
+/// The type of a subinterface on a parent link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sublink {
     /// A link with its own MAC address.
@@ -78,34 +78,46 @@ impl Sublink {
 }
 
 impl Host {
-    /// Uses the calling thread's namespace as the node's.
+    /// Opens netlink sockets in the calling thread's namespace, which becomes the node's.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the namespace or the sockets cannot be opened.
     pub fn open(table: &str) -> Result<Self> {
         let netns = NetNs::current()?;
         Ok(Self {
             identity: netns.identity()?,
             netns,
-            route: Mutex::new(Socket::route().map_err(kernel("of this node"))?),
-            netfilter: Mutex::new(Socket::netfilter().map_err(kernel("of this node"))?),
+            route: Mutex::new(Socket::route().map_err(kernel("host"))?),
+            netfilter: Mutex::new(Socket::netfilter().map_err(kernel("host"))?),
             table: table.to_owned(),
         })
     }
 
-    /// The node's namespace.
+    /// Returns the node's network namespace.
     pub fn netns(&self) -> &NetNs {
         &self.netns
     }
 
-    /// Name of our table.
+    /// Returns the name of Gantry's nftables table.
     pub fn table(&self) -> &str {
         &self.table
     }
 
-    /// Runs `f` in the node's namespace. The calling thread does it itself if it is already there.
+    /// Runs `f` in the node's namespace, directly on the calling thread if it is already in that namespace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the current namespace cannot be identified or the node's cannot be entered.
     pub fn run<T: Send>(&self, f: impl FnOnce() -> T + Send) -> Result<T> {
         if NetNs::current()?.identity()? == self.identity { Ok(f()) } else { Ok(self.netns.run(f)?) }
     }
 
-    /// Uses the rtnetlink socket.
+    /// Calls `f` with the shared rtnetlink socket.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error from `f` as [`NetworkError::Kernel`], labeled with `object`.
     pub fn route<T>(
         &self,
         object: &str,
@@ -114,7 +126,11 @@ impl Host {
         f(&mut self.route.lock()).map_err(kernel(object))
     }
 
-    /// Uses the netfilter socket.
+    /// Calls `f` with the shared netfilter socket.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error from `f` as [`NetworkError::Kernel`].
     pub fn netfilter<T>(
         &self,
         f: impl FnOnce(&mut Socket) -> Result<T, gantry_linux::netlink::Error>,
@@ -122,20 +138,29 @@ impl Host {
         f(&mut self.netfilter.lock()).map_err(kernel("packet filter"))
     }
 
-    /// Opens another netfilter socket, for work that takes long.
+    /// Opens a separate netfilter socket for long-running operations.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node's namespace cannot be entered or the socket cannot be opened.
     pub fn netfilter_socket(&self) -> Result<Socket> {
-        self.run(Socket::netfilter)?.map_err(kernel("of this node"))
+        self.run(Socket::netfilter)?.map_err(kernel("host"))
     }
 
-    /// Writes the node's table. If another version made it with other sets or chains, these are replaced. The user's chain
-    /// stays, unless its rules use what is replaced.
+    /// Writes the node's nftables table, replacing any incompatible sets or chains from another Gantry
+    /// version. The user chain is preserved unless its rules reference something that is replaced.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the existing table cannot be listed, the kernel rejects even a fresh table, or the legacy
+    /// IPv4 table cannot be removed.
     pub fn write_table(&self, rules: &NodeRules) -> Result<()> {
         self.netfilter(|socket| {
             if let Err(error) = firewall::table(&self.table, rules, TableInit::Keep).commit(socket) {
-                tracing::info!(table = self.table, %error, "the nftables table has another form");
+                tracing::info!(table = self.table, %error, "the nftables table has an incompatible layout; rebuilding it");
                 let there = nft::contents(socket, nft::Family::Inet, &self.table)?;
                 if let Err(error) = firewall::table(&self.table, rules, TableInit::Other(there)).commit(socket) {
-                    tracing::error!(table = self.table, %error, "the nftables table is replaced, and your rules in it are lost: add them again");
+                    tracing::error!(table = self.table, %error, "replacing the nftables table; custom rules in it are lost and must be added again");
                     firewall::table(&self.table, rules, TableInit::Fresh).commit(socket)?;
                 }
             }
@@ -143,8 +168,8 @@ impl Host {
         })
     }
 
-    /// Removes the table of an earlier version, which was for IPv4 alone. The new table already exists, so no
-    /// port is closed in between.
+    /// Removes the IPv4-only table used by earlier versions. The new table already exists, so published ports
+    /// are not interrupted.
     fn remove_old_table(&self, socket: &mut Socket) -> Result<(), gantry_linux::netlink::Error> {
         if !nft::table_exists(socket, nft::Family::Ip, &self.table)? {
             return Ok(());
@@ -156,22 +181,38 @@ impl Host {
         nft::remove_table(socket, nft::Family::Ip, &self.table)
     }
 
-    /// Whether the node's table exists.
+    /// Returns whether the node's nftables table exists.
+    ///
+    /// # Errors
+    ///
+    /// Fails if nftables cannot be queried.
     pub fn table_exists(&self) -> Result<bool> {
         self.netfilter(|socket| nft::table_exists(socket, nft::Family::Inet, &self.table))
     }
 
-    /// Removes the node's table.
+    /// Removes the node's nftables table.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kernel rejects the deletion.
     pub fn remove_table(&self) -> Result<()> {
         self.netfilter(|socket| nft::remove_table(socket, nft::Family::Inet, &self.table))
     }
 
-    /// A link by name.
+    /// Looks up a link by name.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the netlink query fails. A missing link is not an error.
     pub fn link(&self, name: &str) -> Result<Option<Link>> {
         self.route(name, |socket| socket.link(name))
     }
 
-    /// All subnets of the node's links and routes, without default routes.
+    /// Returns the subnets that the node has routes to, excluding default, local and link-local routes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the routes cannot be listed.
     pub fn used_subnets(&self) -> Result<Vec<Subnet>> {
         self.route("routes", |socket| {
             let routes = socket.routes()?;
@@ -181,12 +222,20 @@ impl Host {
         })
     }
 
-    /// The MTU of the uplink: the link that has `address`, or else that of the default route.
+    /// Returns the MTU of [`Self::uplink`], or 1500 if there is no uplink.
+    ///
+    /// # Errors
+    ///
+    /// Fails if links, addresses or routes cannot be listed.
     pub fn uplink_mtu(&self, address: Option<IpAddr>) -> Result<u32> {
         Ok(self.uplink(address)?.map_or(1500, |link| link.mtu.clamp(576, 65535)))
     }
 
-    /// The link with this address, or else that of the default route.
+    /// Returns the link that has `address`, falling back to the default route's link.
+    ///
+    /// # Errors
+    ///
+    /// Fails if links, addresses or routes cannot be listed.
     pub fn uplink(&self, address: Option<IpAddr>) -> Result<Option<Link>> {
         self.route("uplink", |socket| {
             let links = socket.links()?;
@@ -198,7 +247,7 @@ impl Host {
                 Some(index) => Some(index),
                 None => {
                     let mut routes = socket.routes()?;
-                    // IPv4 comes first, because its default route is usually the known one.
+                    // Prefer the IPv4 default route, which is usually the primary one.
                     routes.sort_by_key(|route| route.destination.is_ipv6());
                     routes.into_iter().find(|route| route.prefix == 0 && !route.local).map(|route| route.link)
                 }
@@ -207,10 +256,15 @@ impl Host {
         })
     }
 
-    /// Creates a bridge with these addresses, or corrects an existing one.
+    /// Creates a bridge with the given addresses, or reconciles an existing one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a non-bridge link has the same name, IPv6 is needed but unavailable, or a netlink request or
+    /// sysctl write fails.
     pub fn ensure_bridge(&self, name: &str, addresses: &[Subnet], mtu: u32, alias: &str) -> Result<()> {
-        // Without an address of its own, a bridge takes the lowest one of its ports. When that container leaves, all
-        // others would send to a gateway that is gone.
+        // Without a fixed MAC address, a bridge adopts the lowest one among its ports. When that container
+        // leaves, the others would keep sending to a stale gateway address.
         let mac = addresses.first().map(|gateway| Mac::of_ip(gateway.address()));
         let has_ipv6 = addresses.iter().any(|address| address.family() == IpFamily::V6);
         if has_ipv6 {
@@ -227,9 +281,9 @@ impl Host {
         Ok(())
     }
 
-    /// Requests to [::1] of this node are translated and leave over a link. For the replies, the kernel looks
-    /// for a route to ::1 on that same link, which this adds. Packets that name ::1 on the wire are dropped
-    /// earlier (RFC 4291, 2.5.3).
+    /// Adds a route to `::1` on `link`. Requests to `::1` are translated and leave through the link, and the
+    /// kernel needs this route to accept the replies. Packets that carry `::1` on the wire are still dropped
+    /// earlier (RFC 4291, section 2.5.3).
     fn admit_loopback(&self, link: &Link) -> Result<()> {
         let route = Route {
             local: true,
@@ -241,9 +295,16 @@ impl Host {
         self.route(&link.name, |socket| socket.request(route.add()))
     }
 
-    /// Returns the bridge of this name, and creates it if there is none. A new bridge gets its name and the
-    /// alias that says whose it is in one step. So a process that dies in between leaves only the link that
-    /// [`Host::remove_draft`] removes. A bridge without the alias belongs to the user.
+    /// Returns the named bridge, creating it if necessary.
+    ///
+    /// A new bridge is created under a temporary name, then renamed and given its ownership alias atomically.
+    /// A crash therefore leaves at most the link that [`Host::remove_draft`] removes. A bridge without the
+    /// alias belongs to the user.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a non-bridge link has the same name, the link is deleted concurrently, or a netlink request
+    /// fails.
     pub fn bridge(&self, name: &str, mtu: u32, mac: Option<Mac>, alias: &str) -> Result<Link> {
         let draft = self.draft();
         let link = self.route(name, |socket| {
@@ -254,14 +315,14 @@ impl Host {
             socket
                 .request(NewLink { mtu: Some(mtu), mac, ..NewLink::new(&draft, Kind::Bridge) }.message())?;
             let index = socket.link(&draft)?.map_or(0, |link| link.index);
-            // The bridge looks for containers from its link-local address, which would otherwise be delayed
-            // for a second by duplicate address detection. Without IPv6 this setting does not exist.
+            // The bridge sends neighbor solicitations from its link-local address, which duplicate address
+            // detection would delay by a second. The sysctl does not exist without IPv6.
             let undetected = format!("net/ipv6/conf/{draft}/accept_dad");
             let _ = self.run(|| sysctl::write(&undetected, "0"));
             let named = Change { up: Some(true), name: Some(name), alias: Some(alias), ..Change::default() };
             if let Err(error) = socket.request(change(index, named)) {
                 socket.delete_links(std::slice::from_ref(&draft))?;
-                // Someone else created the bridge first.
+                // Tolerate a bridge that was created concurrently.
                 if !error.is_exists() {
                     return Err(error);
                 }
@@ -270,15 +331,20 @@ impl Host {
         })?;
         match link {
             Some(link) if link.kind == "bridge" => Ok(link),
-            Some(link) => {
-                Err(NetworkError::Invalid(format!("link {name} exists and is no bridge but {:?}", link.kind)))
-            }
-            None => Err(NetworkError::Invalid(format!("link {name} vanished"))),
+            Some(link) => Err(NetworkError::Invalid(format!(
+                "link {name} already exists but is not a bridge (type {:?})",
+                link.kind
+            ))),
+            None => Err(NetworkError::Invalid(format!("link {name} was removed unexpectedly"))),
         }
     }
 
-    /// Creates the VLAN that a name such as `eth0.10` stands for. Returns `false` if the name stands for none. The link gets its
-    /// name and its alias in one step, as a bridge does.
+    /// Creates a VLAN interface from a name such as `eth0.10`, setting its name and alias atomically. Returns
+    /// `false` if `name` is not a VLAN name or the parent does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kernel lacks VLAN support or a netlink request fails.
     pub fn add_vlan(&self, name: &str) -> Result<bool> {
         let Some((parent, id)) = vlan_of(name) else { return Ok(false) };
         let Some(parent) = self.link(parent)? else { return Ok(false) };
@@ -295,46 +361,57 @@ impl Host {
         })?;
         let lacks = || {
             format!(
-                "create the parent link {name}: the kernel of this node has no VLANs: load its module (modprobe 8021q)"
+                "cannot create parent link {name}: this node's kernel does not support VLANs; load the \
+                 module (modprobe 8021q)"
             )
         };
         if made { Ok(true) } else { Err(NetworkError::Refused(lacks())) }
     }
 
-    /// The alias of the VLANs that were made for networks.
+    /// Returns the alias that marks VLAN interfaces created by Gantry.
     pub(crate) fn vlan_alias(&self) -> String {
         format!("{}:vlan", self.table)
     }
 
-    /// Temporary name of a new bridge or VLAN.
+    /// Returns the temporary name used while creating a bridge or VLAN.
     fn draft(&self) -> String {
         self.own_name("new")
     }
 
-    /// A name for a link that no other engine has. The ending has three letters at most.
+    /// Returns a link name unique to this engine. `ending` must be at most three characters.
     pub(crate) fn own_name(&self, ending: &str) -> String {
         let own: String = self.table.chars().filter(char::is_ascii_alphanumeric).take(11).collect();
         format!("{own}-{ending}")
     }
 
-    /// Removes the unfinished bridge of a killed process.
+    /// Removes the temporary link left by a crash during bridge or VLAN creation.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the link exists but cannot be deleted.
     pub fn remove_draft(&self) -> Result<()> {
         self.delete_links(&[self.draft()])
     }
 
-    /// Refuses kinds of links that this kernel does not support. To find out, it requests an impossible link
-    /// (on a loopback link, in a private namespace). Only a kernel without this kind answers that it does not
-    /// support it.
+    /// Checks that the kernel supports a subinterface type.
+    ///
+    /// Requests an invalid link (on loopback, in a private namespace), which fails with `EOPNOTSUPP` only if
+    /// the type is unknown.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the type is unsupported or the private namespace cannot be set up.
     pub fn require(&self, kind: Sublink) -> Result<()> {
         let name = match kind {
             Sublink::Macvlan { .. } => "macvlan",
             Sublink::Ipvlan { .. } => "ipvlan",
         };
-        let mut socket = NetNs::anonymous()?.run(Socket::route)?.map_err(kernel("of a trial"))?;
+        let mut socket = NetNs::anonymous()?.run(Socket::route)?.map_err(kernel("kernel feature check"))?;
         match socket.request(NewLink::new("trial", kind.on(1)).message()) {
             Err(error) if error.errno() == Some(rustix::io::Errno::OPNOTSUPP) => {
                 Err(NetworkError::Refused(format!(
-                    "the kernel of this node has no {name} links: load its module (modprobe {name}), or take a kernel with CONFIG_{}",
+                    "this node's kernel does not support {name} links: load the module (modprobe {name}) \
+                     or use a kernel with CONFIG_{}",
                     name.to_uppercase()
                 )))
             }
@@ -351,12 +428,13 @@ impl Host {
             let others: Vec<Address> =
                 socket.addresses()?.into_iter().filter(|a| a.link == link.index).collect();
             let mut batch: Vec<Message> = Vec::new();
-            // Removes only addresses that an earlier form of this network had. A bridge of the user may have
-            // other addresses.
+            // Only remove stale addresses from bridges that Gantry owns. A user's bridge may have other
+            // addresses.
             let stale = |a: &&Address| !is_link_local(a.ip) && !wanted.contains(a) && link.alias == alias;
             batch.extend(others.iter().filter(stale).map(Address::delete));
             batch.extend(wanted.iter().filter(|wanted| !others.contains(wanted)).map(Address::add));
-            // An earlier release left the address to the kernel. Running containers know it, so it stays.
+            // Earlier releases let the kernel choose the MAC address. Pin it, because running containers have
+            // it cached.
             if link.alias == alias && addresses.first().is_some_and(|a| link.mac != Mac::of_ip(a.address())) {
                 batch.push(change(link.index, Change { mac: Some(link.mac), ..Change::default() }));
             }
@@ -369,7 +447,11 @@ impl Host {
         self.run(|| relax(&link.name))?
     }
 
-    /// Turns on the forwarding of IPv4 packets.
+    /// Enables IPv4 forwarding.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `net.ipv4.ip_forward` cannot be read or written.
     pub fn enable_forwarding(&self) -> Result<()> {
         self.run(|| {
             if sysctl::read("net.ipv4.ip_forward")? != "1" {
@@ -379,14 +461,19 @@ impl Host {
         })?
     }
 
-    /// Turns on the forwarding of IPv6 packets, once a network needs it. A node that forwards ignores the
-    /// routes that its own routers announce (RFC 4861, 6.2.2), unless its links have a setting. So the links
-    /// over which it has learned its default route get that setting.
+    /// Enables IPv6 forwarding. Called once a network needs it.
+    ///
+    /// A forwarding host ignores router advertisements (RFC 4861, section 6.2.2) unless `accept_ra` is 2, so
+    /// that value is set on links with a learned default route.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kernel lacks IPv6, routes or links cannot be listed, or a sysctl cannot be accessed.
     pub fn forward_ipv6(&self) -> Result<()> {
         const FORWARDING: &str = "net/ipv6/conf/all/forwarding";
         let forwards = self.run(|| sysctl::read(FORWARDING))?.map_err(|_| {
             NetworkError::Refused(
-                "the kernel of this node has no IPv6: load its module, or boot without ipv6.disable=1".into(),
+                "this node's kernel does not support IPv6: load the ipv6 module or boot without ipv6.disable=1".into(),
             )
         })?;
         if forwards == "1" {
@@ -408,24 +495,36 @@ impl Host {
         })?
     }
 
-    /// Whether this node filters bridged IPv6 packets as if they were routed (br_netfilter). If that cannot
-    /// be found out, the answer is yes.
+    /// Returns whether bridged IPv6 packets traverse netfilter (br_netfilter). Assumes they do if the node's
+    /// namespace cannot be entered.
     pub fn filters_bridged_ipv6(&self) -> bool {
         let read = || sysctl::read("net/bridge/bridge-nf-call-ip6tables").is_ok_and(|value| value == "1");
         self.run(read).unwrap_or(true)
     }
 
-    /// Gives a tunnel link the settings that [`Host::ensure_bridge`] gives to bridges.
+    /// Applies the sysctls that [`Host::ensure_bridge`] sets on bridges to a tunnel link.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a sysctl cannot be read or written.
     pub fn relax_link(&self, name: &str) -> Result<()> {
         self.run(|| relax(name))?
     }
 
     /// Deletes links in one request.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kernel rejects the deletion.
     pub fn delete_links(&self, names: &[String]) -> Result<()> {
         self.route("links", |socket| socket.delete_links(names))
     }
 
     /// Creates a veth pair with one end on a bridge and the other in a sandbox.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the bridge does not exist or the pair cannot be created or configured.
     pub fn plug(&self, sandbox: &NetNs, pair: VethPair<'_>) -> Result<()> {
         let Some(bridge) = self.link(pair.bridge)? else {
             return Err(NetworkError::NoBridge(pair.bridge.to_owned()));
@@ -449,17 +548,22 @@ impl Host {
             {
                 socket.request(configure_port(link.index, pair.port))?;
             }
-            // Someone may have asked for one of these addresses before the container had it. Then the kernel goes on
-            // looking for it, and after three seconds fails all connections that came meanwhile.
+            // Seed the neighbor table. If an address was looked up before the container had it, the pending
+            // resolution would time out after three seconds and fail all connections made in the meantime.
             let known =
                 |a: &Subnet| Neighbour { link: bridge.index, ip: a.address(), mac: pair.mac }.add_stale();
             first(socket.batch(pair.addresses.iter().map(known).collect())?)
         })?;
-        // A port passes IPv6 on without having it. With it, each port has routes, and the kernel walks through all of them when one goes.
+        // A bridge port forwards IPv6 even with IPv6 disabled. Enabling it adds routes for every port, and
+        // the kernel scans them all whenever a port is removed.
         self.run(|| forbid_ipv6(pair.link))?
     }
 
-    /// Creates a link on top of a parent, inside a sandbox.
+    /// Creates a subinterface of `parent` inside a sandbox.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the parent does not exist or the kernel rejects the new link.
     pub fn plug_sublink(
         &self,
         sandbox: &NetNs,
@@ -481,7 +585,7 @@ impl Host {
     }
 }
 
-/// The default route over an interface. If the gateway is unspecified, packets need none on this link.
+/// Builds a default route through `link`. An unspecified gateway yields an on-link route.
 pub fn default_route(gateway: IpAddr, link: u32) -> Route {
     if gateway.is_unspecified() {
         Route::on_link(gateway, 0, link)
@@ -490,7 +594,7 @@ pub fn default_route(gateway: IpAddr, link: u32) -> Route {
     }
 }
 
-/// Whether an address is valid only on its own link. Each link with IPv6 has one.
+/// Returns whether `ip` is an IPv6 link-local address.
 pub fn is_link_local(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(_) => false,
@@ -498,7 +602,11 @@ pub fn is_link_local(ip: IpAddr) -> bool {
     }
 }
 
-/// Allows IPv6 addresses on a link in the calling thread's namespace.
+/// Enables IPv6 on a link in the calling thread's namespace.
+///
+/// # Errors
+///
+/// Fails if the link's `disable_ipv6` sysctl cannot be read or written.
 pub fn allow_ipv6(link: &str) -> Result<()> {
     let setting = format!("net/ipv6/conf/{link}/disable_ipv6");
     if sysctl::read(&setting)? != "0" {
@@ -507,8 +615,14 @@ pub fn allow_ipv6(link: &str) -> Result<()> {
     Ok(())
 }
 
-/// Turns IPv6 off on a link in the calling thread's namespace. Otherwise the link gives itself an address and believes any neighbour
-/// that claims to be a router. It also asks for routers again and again, and a bridge copies each question to all its ports.
+/// Disables IPv6 on a link in the calling thread's namespace.
+///
+/// Otherwise the link would autoconfigure an address, accept router advertisements from any neighbor, and
+/// keep sending router solicitations that the bridge floods to all ports.
+///
+/// # Errors
+///
+/// Fails if the link's `disable_ipv6` sysctl exists but cannot be written.
 pub fn forbid_ipv6(link: &str) -> Result<()> {
     match sysctl::write(&format!("net/ipv6/conf/{link}/disable_ipv6"), "1") {
         // The kernel has no IPv6, or the link's MTU is too small for it.
@@ -517,8 +631,12 @@ pub fn forbid_ipv6(link: &str) -> Result<()> {
     }
 }
 
-/// Makes a link in the calling thread's namespace tell its neighbours its addresses when it comes up. A switch may still
-/// know them at another node.
+/// Makes a link in the calling thread's namespace send gratuitous ARP and neighbor advertisements when it
+/// comes up, since a switch may still associate its addresses with another node.
+///
+/// # Errors
+///
+/// Fails if the link's `arp_notify` sysctl cannot be written.
 pub fn announce_addresses(link: &str) -> Result<()> {
     sysctl::write(&format!("net/ipv4/conf/{link}/arp_notify"), "1")?;
     // A kernel may lack IPv6.
@@ -526,19 +644,23 @@ pub fn announce_addresses(link: &str) -> Result<()> {
     Ok(())
 }
 
-/// The first refusal of a batch.
+/// Converts the errors from a netlink batch into a `Result`.
+///
+/// # Errors
+///
+/// Returns the first error if `refused` is not empty.
 pub fn first(refused: Vec<gantry_linux::netlink::Error>) -> Result<(), gantry_linux::netlink::Error> {
     refused.into_iter().next().map_or(Ok(()), Err)
 }
 
-/// Sets `route_localnet` for 127.0.0.1:PORT, and turns off the strict check of source addresses. Replies of
-/// the mesh come from bridges and tunnels on which the node has no route to their source. The setting is 2
-/// (loose) only if the host itself uses a check.
+/// Enables `route_localnet` (for `127.0.0.1:PORT`) and disables strict reverse path filtering, because mesh
+/// replies arrive on links with no route back to their source. `rp_filter` is set to 2 (loose) if the host
+/// uses filtering, and to 0 otherwise.
 fn relax(link: &str) -> Result<()> {
     let all = sysctl::read("net/ipv4/conf/all/rp_filter")?;
     sysctl::write(&format!("net/ipv4/conf/{link}/rp_filter"), if all == "0" { "0" } else { "2" })?;
     sysctl::write(&format!("net/ipv4/conf/{link}/route_localnet"), "1")?;
-    // Containers must not announce routes to the node.
+    // Ignore router advertisements from containers.
     let advertised = format!("net/ipv6/conf/{link}/accept_ra");
     if sysctl::read(&advertised).is_ok_and(|value| value != "0") {
         sysctl::write(&advertised, "0")?;
@@ -547,11 +669,15 @@ fn relax(link: &str) -> Result<()> {
 }
 
 /// Configures an interface of a sandbox. `socket` must belong to the sandbox.
+///
+/// # Errors
+///
+/// Fails if the interface does not exist or the kernel rejects an address, route or link setting.
 pub fn configure_interface(socket: &mut Socket, setup: &InterfaceSetup) -> Result<()> {
     let object = setup.interface.as_str();
     let link = socket.link(object).map_err(kernel(object))?;
     let Some(link) = link else {
-        return Err(NetworkError::Invalid(format!("interface {object} is not in its sandbox")));
+        return Err(NetworkError::Invalid(format!("interface {object} not found in the sandbox")));
     };
     let address = |a: &Subnet| Address { link: link.index, ip: a.address(), prefix: a.prefix() }.add();
     let mut batch: Vec<Message> = setup.addresses.iter().map(address).collect();
@@ -573,22 +699,22 @@ pub fn configure_interface(socket: &mut Socket, setup: &InterfaceSetup) -> Resul
 /// The configuration of a sandbox's interface.
 #[derive(Debug, Clone)]
 pub struct InterfaceSetup {
-    /// Name.
+    /// The interface name inside the sandbox.
     pub interface: String,
-    /// Addresses in its network.
+    /// IP addresses, with their prefix lengths.
     pub addresses: Vec<Subnet>,
     /// Additional link-local addresses.
     pub link_local: Vec<IpAddr>,
-    /// Other routes: destinations, with their next hops.
+    /// Static routes, as destination and optional next hop.
     pub routes: Vec<(Subnet, Option<IpAddr>)>,
-    /// Default routes.
+    /// Gateways to install default routes for.
     pub default_gateways: Vec<IpAddr>,
     /// MTU, if it differs from the one with which the link was created.
     pub mtu: Option<u32>,
 }
 
-/// Deletes the tracked UDP connections to and from released addresses, because their next owner must not get the
-/// packets. This runs in the background, because a host may have very many connections.
+/// Deletes UDP conntrack entries for released addresses, so that their next owner does not receive the
+/// traffic. Runs in the background because the conntrack table can be very large.
 pub fn forget_addresses(host: &Host, gone: Vec<IpAddr>) {
     let is_stale = move |e: &Entry| {
         [e.original.source, e.original.destination, e.reply.source].iter().any(|ip| gone.contains(ip))
@@ -597,9 +723,11 @@ pub fn forget_addresses(host: &Host, gone: Vec<IpAddr>) {
     std::thread::spawn(move || forget_connections(socket, is_stale));
 }
 
-/// Deletes the tracked UDP connections to newly published ports that do not lead to their targets. While a port was
-/// not published, the kernel recorded that its packets are not translated, and each datagram from the same source
-/// port renews that entry. This blocks: later a port may have another target, whose connections would be deleted.
+/// Deletes UDP conntrack entries that bypass newly published ports.
+///
+/// A flow that started before its port was published is tracked as untranslated, and every datagram refreshes
+/// the entry. This runs synchronously, because a deferred cleanup could delete the flows of the port's next
+/// target.
 pub fn forget_untranslated(host: &Host, published: &[PortRule]) {
     let published: Vec<&PortRule> = published.iter().filter(|port| port.protocol == UDP).collect();
     if published.is_empty() {
@@ -616,7 +744,7 @@ pub fn forget_untranslated(host: &Host, published: &[PortRule]) {
     });
 }
 
-/// Only UDP is affected, because TCP resets by itself.
+/// Deletes stale UDP conntrack entries. TCP needs no cleanup, because stale connections are reset.
 fn forget_connections(socket: Result<Socket>, is_stale: impl Fn(&Entry) -> bool) {
     let deleted = socket.and_then(|mut socket| {
         socket
@@ -624,6 +752,6 @@ fn forget_connections(socket: Result<Socket>, is_stale: impl Fn(&Entry) -> bool)
             .map_err(kernel("connections"))
     });
     if let Err(error) = deleted {
-        tracing::debug!(cause = crate::chain(&error), "old connections were not deleted");
+        tracing::debug!(cause = crate::chain(&error), "failed to delete stale conntrack entries");
     }
 }

@@ -1,8 +1,8 @@
-//! Randomness for the ids of networks and endpoints, and for file names.
+//! Random values for network IDs, endpoint IDs and file names.
 
 use crate::error::{NetworkError, Result};
 
-/// Generates the random bytes of an id.
+/// Generates the random bytes for an ID.
 pub(crate) fn random_bytes() -> Result<[u8; 32]> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes)

@@ -1,16 +1,17 @@
-//! Address management: which addresses of a network are assigned, and which subnet a new network gets. Pure.
+//! IP address management (IPAM): allocates addresses within networks and subnets for new networks. Performs
+//! no I/O.
 
 use crate::config::AddressPool;
 use gantry_model::overlay::{IpFamily, Subnet};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// The built-in driver of addresses.
+/// Name of the built-in IPAM driver.
 pub(crate) const DEFAULT_IPAM: &str = "default";
-/// The driver of addresses that gives none. The network's plug-in does.
+/// Name of the IPAM driver that leaves address assignment to the network plugin.
 pub(crate) const NULL_IPAM: &str = "null";
 
-/// The addresses of one subnet.
+/// An address allocator for one subnet.
 #[derive(Debug, Clone)]
 pub struct Addresses {
     subnet: Subnet,
@@ -19,27 +20,28 @@ pub struct Addresses {
     next: u128,
 }
 
-/// Addresses of a network that others have a claim to, although they do not use them now.
+/// Addresses that are not in use but are reserved for other containers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReservedAddresses {
-    /// Configured for other containers. A container that requests no address never gets one of them.
+    /// Other containers' static addresses, which are never allocated automatically.
     pub fixed: BTreeSet<IpAddr>,
-    /// The last addresses of other containers. They are assigned only if nothing else is free.
+    /// Addresses last used by other containers, which are allocated only if no others are free.
     pub last: BTreeSet<IpAddr>,
 }
 
-/// Why a requested address was refused.
+/// The reason a requested address cannot be allocated.
 #[derive(Debug, PartialEq, Eq)]
 pub enum AllocationError {
-    /// It is already assigned, or reserved.
+    /// The address is already allocated or reserved.
     Taken,
-    /// It is not in the subnet.
+    /// The address is outside the subnet.
     Outside,
 }
 
 impl Addresses {
-    /// The addresses of a subnet, which are assigned from `range`. The first one and, for IPv4, the last one
-    /// are never assigned.
+    /// Creates an allocator that assigns addresses from `range`, or from the whole subnet if it is `None`.
+    /// The network address and IPv4 broadcast address are reserved, unless the subnet has at most two
+    /// addresses.
     pub fn new(subnet: Subnet, range: Option<Subnet>) -> Self {
         let mut used = BTreeSet::new();
         if subnet.size() > 2 {
@@ -51,12 +53,16 @@ impl Addresses {
         Self { subnet, range: range.unwrap_or(subnet), used, next: 0 }
     }
 
-    /// The subnet.
+    /// Returns the subnet that this allocator manages.
     pub fn subnet(&self) -> Subnet {
         self.subnet
     }
 
-    /// Takes a particular address.
+    /// Allocates a specific address.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the address is outside the subnet or already allocated.
     pub fn take(&mut self, address: IpAddr) -> Result<(), AllocationError> {
         if !self.subnet.contains(address) {
             return Err(AllocationError::Outside);
@@ -64,8 +70,8 @@ impl Addresses {
         if self.used.insert(address) { Ok(()) } else { Err(AllocationError::Taken) }
     }
 
-    /// Assigns the next free address. The search continues after the last one, because the kernel may not
-    /// have removed the namespace of an address that was just released.
+    /// Allocates the next free address, or returns `None` if there is none. Allocation is round-robin,
+    /// because a just-released address may belong to a namespace that the kernel has not destroyed yet.
     pub fn give(&mut self, kept: &ReservedAddresses) -> Option<IpAddr> {
         let unclaimed = |address: &IpAddr| !kept.fixed.contains(address) && !kept.last.contains(address);
         self.next_free(unclaimed).or_else(|| self.next_free(|address| !kept.fixed.contains(address)))
@@ -84,13 +90,13 @@ impl Addresses {
         })
     }
 
-    /// Returns an address.
+    /// Releases an address for reuse.
     pub fn release(&mut self, address: IpAddr) {
         self.used.remove(&address);
     }
 }
 
-/// The first subnet of this family in the pools that overlaps with none of `taken`.
+/// Returns the first subnet of `family` in `pools` that does not overlap any subnet in `taken`.
 pub fn free_subnet(pools: &[AddressPool], taken: &[Subnet], family: IpFamily) -> Option<Subnet> {
     pools.iter().filter(|pool| pool.base.family() == family).find_map(|pool| {
         let size = pool.size.clamp(pool.base.prefix(), family.width());

@@ -1,26 +1,40 @@
-//! The networks of one node: bridges, overlay networks, published ports, names, balancing.
+//! Container networking for one node: bridges, overlay networks, published ports, DNS and load balancing.
 //!
-//! [`Networks`] is the entry point. It separates three things: what clients requested (networks and
-//! sandboxes, in the files of [`store`]), the cluster's state ([`gantry_model::overlay::OverlayState`]), and
-//! the kernel, which must match both.
+//! [`Networks`] is the entry point. It reconciles the kernel with two sources of desired state: the networks
+//! and sandboxes that clients requested (persisted by [`store`]), and the cluster's
+//! [`gantry_model::overlay::OverlayState`]. A [`Sandbox`] is a container's network namespace with its
+//! endpoints and published ports.
 //!
-//! | module | what it holds |
-//! |---|---|
-//! | [`networks`] | opening, recovery after the daemon died at any point, the shared records; drives the overlay, resolver, forwarder and probes |
-//! | [`local`] | networks of this node: create, list, inspect, remove |
-//! | [`attach`], `endpoint` | sandboxes: create, connect, disconnect, remove; the plan of an endpoint |
-//! | [`drivers`] | the kinds of local networks |
-//! | [`definition`], [`settings`], [`options`], [`ipam`], [`firewall`], [`etc_files`], [`overlay::plan`], [`overlay::vip`] | decisions, pure |
-//! | [`host`], [`ports`], [`store`] | effects: netlink, host ports, files |
-//! | [`overlay`], [`overlay::mesh`] | cluster networks and the routing mesh |
-//! | `shaping` | promised and limited bandwidth |
-//! | [`probe`] | whether the tunnel carries packets to and from every other node |
-//! | [`doctor`] | what this node's kernel and settings lack |
-//! | [`dns`], [`resolver`] | names: the daemon's side, and the process that also answers without the daemon |
+//! # Modules
 //!
-//! There are three background threads: one watches the resolver, one the links of overlays, and one probes the paths to other nodes. All
-//! end with the last `Arc<Networks>`. No command is called. The only setting of the host that is changed is
-//! `net.ipv4.ip_forward`.
+//! - [`networks`]: shared state, crash recovery, and coordination of the other modules.
+//! - [`local`], [`drivers`], [`plugin`]: local networks and their drivers.
+//! - [`attach`], `endpoint`: sandbox lifecycle and endpoint planning.
+//! - [`definition`], [`settings`], [`options`], [`ipam`], [`firewall`], [`etc_files`], [`overlay::plan`],
+//!   [`overlay::vip`]: validation and planning, with no I/O.
+//! - [`host`], `ports`, [`store`]: netlink operations, host port reservations and state files.
+//! - [`overlay`], [`overlay::mesh`]: overlay networks and the routing mesh.
+//! - `shaping`: bandwidth guarantees and limits.
+//! - [`probe`], [`doctor`]: tunnel connectivity probes and node diagnostics.
+//! - [`dns`], [`resolver`], [`forwarder`]: DNS and port forwarding, in processes that outlive the daemon.
+//!
+//! # Invariants
+//!
+//! Sandboxes are recorded before the kernel is modified, so the daemon can recover from a crash at any point.
+//! Background threads supervise the helper processes, verify overlay links and probe other nodes. They exit
+//! when the last `Arc<Networks>` is dropped. No external tools are invoked. The only host settings changed
+//! are `net.ipv4.ip_forward` and, once a network needs IPv6, those described in [`host::Host::forward_ipv6`].
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_network::DnsSettings;
+//! use gantry_network::etc_files::{ResolvConf, own_resolv_conf};
+//!
+//! let node = ResolvConf::parse("nameserver 192.0.2.53\nsearch example.org\n");
+//! let container = own_resolv_conf(&node, &DnsSettings::default());
+//! assert!(container.contains("nameserver 127.0.0.11\nsearch example.org\n"));
+//! ```
 
 pub mod attach;
 pub mod config;

@@ -1,20 +1,21 @@
-//! Maps that spread connections over targets. One more target adds some elements to a map, but no rule. Pure.
+//! nftables maps for load balancing, designed so that adding a target only adds map elements. Performs no
+//! I/O.
 //!
-//! The usual rule picks one of *n* targets from its own map, and any change rewrites the rule. Here all
-//! services share one map. The last part of its key is a *slot*: *n* in the upper half, and a number below
-//! *n* in the lower half. For each *n* that occurs there is one rule, which draws a slot for that *n* and
-//! looks it up. A service with another number of targets has no such key, so the next rule is tried. So the
-//! rules change only if a number of targets occurs that no other service has.
+//! The conventional rule picks one of *n* targets from an inline map and must be rewritten on every change.
+//! Here, all services share one map whose key ends in a *slot*: the target count *n* in the upper 16 bits and
+//! an index below *n* in the lower 16. There is one rule per distinct *n*, which picks a random slot for that
+//! *n* and looks it up. For services with a different count, the lookup misses and the next rule is tried.
+//! The rules therefore only change when the set of distinct counts does.
 //!
-//! A transaction is not one step for a packet: it keeps the rules that it began with, and sees the newest
-//! elements. It could miss both the old slots and the new ones, and be refused. So every service also has the
-//! slot of a service with one target, and that rule comes last.
+//! Transactions are not atomic from a packet's point of view: it may be evaluated against the old rules but
+//! the new elements, miss every slot, and be rejected. As a fallback, every service also has the slot for *n*
+//! = 1, whose rule comes last.
 
 use gantry_linux::nft::{Data, Element, Expr};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-/// The most targets of one service. Any further ones get no connections.
+/// Maximum number of targets per service. Additional targets receive no connections.
 const MAX_TARGETS: usize = 0xffff;
 
 fn slot(count: usize, index: usize) -> u32 {
@@ -22,12 +23,12 @@ fn slot(count: usize, index: usize) -> u32 {
     u32::try_from(count << 16 | index).unwrap_or(u32::MAX)
 }
 
-/// Draws a slot among those of services with `count` targets.
+/// Returns an expression that picks a random slot for services with `count` targets.
 pub fn draw(Reverse(count): Reverse<usize>, to: u32) -> Expr {
     Expr::Random { modulus: u32::try_from(count).unwrap_or(u32::MAX), offset: slot(count, 0), to }
 }
 
-/// The elements of a service with these targets.
+/// Returns the map elements for a service's targets.
 pub fn elements(key: &[u8], targets: &[Vec<u8>]) -> Vec<Element> {
     let element = |count: usize, index: usize| {
         let key = [key, &slot(count, index).to_ne_bytes()].concat();
@@ -37,10 +38,10 @@ pub fn elements(key: &[u8], targets: &[Vec<u8>]) -> Vec<Element> {
     counts.into_iter().flat_map(|Reverse(count)| (0..count).map(move |index| element(count, index))).collect()
 }
 
-/// Numbers of targets, each of which needs a rule, in the order of these rules.
+/// The distinct target counts, one per rule, in rule order.
 pub type Counts = BTreeSet<Reverse<usize>>;
 
-/// The rules for services with these numbers of targets.
+/// Returns the counts that need a rule, given each service's number of targets.
 pub fn counts(targets: impl Iterator<Item = usize>) -> Counts {
     targets.filter(|count| *count > 0).flat_map(|count| [count.min(MAX_TARGETS), 1]).map(Reverse).collect()
 }

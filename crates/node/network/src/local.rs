@@ -16,19 +16,24 @@ use gantry_model::network::{IpamConfig, Network, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_model::subnet::unique_local;
 
-/// A container in a network, for the network's list of containers.
+/// A container attached to a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
     /// The container's sandbox.
     pub sandbox_id: SandboxId,
-    /// Its name.
+    /// The container's name.
     pub container_name: String,
-    /// Endpoint.
+    /// The container's endpoint on the network.
     pub endpoint: crate::sandbox::Endpoint,
 }
 
 impl Networks {
-    /// Creates a network. The result has all defaults filled in.
+    /// Creates a local network and returns it with all defaults filled in.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spec is invalid or swarm-scoped, the name is in use, a subnet overlaps or none is free,
+    /// or a kernel, plugin or file operation fails.
     pub fn create(&self, spec: NetworkSpec) -> Result<Network> {
         definition::check_name(&spec.name)?;
         if spec.driver == "overlay" || spec.scope == "swarm" {
@@ -39,20 +44,32 @@ impl Networks {
         definition::check_new(&spec)?;
         if let Some(template) = spec.contradicted_template() {
             return Err(NetworkError::Invalid(format!(
-                "network {} takes subnet and options from {template}: user specified configurations are not supported",
+                "network {} takes subnet and options from {template}: user specified configurations are \
+                 not supported",
                 spec.name
             )));
         }
         self.make(NetworkId::local_from_random(random_bytes()?), now(), spec, &self.host.used_subnets()?)
     }
 
-    /// Creates a network of another engine, with its id. It has worked beside the host's routes, so it may overlap them.
+    /// Imports a network from another engine, preserving its ID. Overlaps with host routes are allowed, since
+    /// the network already coexisted with them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spec is invalid, the name or subnet conflicts with another network, or a kernel, plugin
+    /// or file operation fails.
     pub fn import(&self, network: &Network) -> Result<()> {
         self.make(network.id.clone(), network.created.clone(), network.spec.clone(), &[]).map(drop)
     }
 
-    /// Creates a cluster network that each node makes itself, from the template on this node that it names.
-    /// An existing one is not changed.
+    /// Creates this node's instance of a swarm-scoped, node-local network from the configuration-only network
+    /// that it references. Does nothing if it already exists.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the configuration-only network is missing, the spec is invalid, the name or subnet is in use,
+    /// or a kernel, plugin or file operation fails.
     pub fn adopt(&self, network: &Network) -> Result<()> {
         if self.lock().networks.contains_key(&network.id) {
             return Ok(());
@@ -66,7 +83,11 @@ impl Networks {
         .map(drop)
     }
 
-    /// Refuses a parent link that this node neither has nor would make as a VLAN.
+    /// Checks that a parent link exists on this node or can be created as a VLAN.
+    ///
+    /// # Errors
+    ///
+    /// Fails if neither the link nor its VLAN parent exists, or the lookup fails.
     pub fn check_parent_link(&self, name: &str) -> Result<()> {
         let base = crate::host::vlan_of(name).map_or(name, |(base, _)| base);
         match self.host.link(name)?.is_some() || self.host.link(base)?.is_some() {
@@ -75,8 +96,7 @@ impl Networks {
         }
     }
 
-    /// Removes the cluster networks that this node makes itself, except for these and those that a container
-    /// still uses.
+    /// Removes adopted cluster networks, except those in `keep` and those still used by a container.
     pub fn retain_adopted(&self, keep: &[Network]) {
         let adopted = |local: &&LocalNetworkState| {
             local.network.spec.scope == "swarm" && !keep.iter().any(|kept| kept.id == local.network.id)
@@ -88,13 +108,13 @@ impl Networks {
                 tracing::debug!(
                     network = %id,
                     cause = crate::chain(&error),
-                    "a network of the cluster stays for now"
+                    "cannot remove the cluster network yet"
                 );
             }
         }
     }
 
-    /// `used` are the subnets of the host that it must leave alone.
+    /// Creates a network that avoids the host subnets in `used`, releasing plugin resources on failure.
     fn make(&self, id: NetworkId, created: String, spec: NetworkSpec, used: &[Subnet]) -> Result<Network> {
         let made = self.make_with_plugins(Network { id: id.clone(), created, spec }, used);
         if made.is_err() && !self.lock().networks.contains_key(&id) {
@@ -103,7 +123,7 @@ impl Networks {
         made
     }
 
-    /// Plug-ins are asked while no lock is held.
+    /// Creates a network. Plugins are called with no lock held.
     fn make_with_plugins(&self, mut network: Network, used: &[Subnet]) -> Result<Network> {
         let spec = &mut network.spec;
         check_name_is_free(&self.lock(), &spec.name)?;
@@ -123,7 +143,7 @@ impl Networks {
         if let Err(error) = made.and_then(|()| self.keep_networks()).and_then(|()| self.refresh_table()) {
             self.lock().networks.remove(&local.network.id);
             self.remove_links(&local);
-            // The user needs the error that stopped the creation, not a later one.
+            // Report the original error rather than a cleanup failure.
             let _ = self.keep_networks();
             return Err(error);
         }
@@ -131,7 +151,7 @@ impl Networks {
         Ok(local.network)
     }
 
-    /// Completes and checks a new network, and takes its name and its subnets.
+    /// Completes and validates a new network, and reserves its name and subnets.
     fn define(&self, mut network: Network, used: &[Subnet]) -> Result<LocalNetworkState> {
         let mut inner = self.lock();
         check_name_is_free(&inner, &network.spec.name)?;
@@ -151,7 +171,12 @@ impl Networks {
         Ok(local)
     }
 
-    /// Gives the default network these subnets, in place of those of the same families. No container may run in it.
+    /// Replaces the default network's subnets in the address families covered by `subnets`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a container is running on the network, a subnet is invalid or overlaps another network, or
+    /// the change cannot be saved or applied.
     pub fn renumber_default(&self, subnets: Vec<IpamConfig>) -> Result<()> {
         let _alone = self.definitions.lock();
         let local = {
@@ -176,13 +201,14 @@ impl Networks {
             local
         };
         self.keep_networks()?;
-        // The bridge's hardware address follows from its subnet.
+        // Recreate the bridge, because its MAC address is derived from its subnet.
         self.remove_links(&local);
         self.ensure_links(&local)?;
         self.refresh_table()
     }
 
-    /// How the names of the links begin over which packets of the default network and of the cluster are forwarded.
+    /// Returns the name prefixes of the interfaces that forward traffic for the default network and cluster
+    /// networks.
     pub fn link_prefixes(&self) -> Vec<String> {
         use crate::overlay::{BRIDGE_PREFIX, MESH_LINK, TUNNEL_PREFIX};
         [&self.config.default_bridge.link, BRIDGE_PREFIX, TUNNEL_PREFIX, MESH_LINK]
@@ -190,7 +216,7 @@ impl Networks {
             .to_vec()
     }
 
-    /// All local networks, the predefined ones first, then by name.
+    /// Lists all local networks by name, with the predefined networks first.
     pub fn list(&self) -> Vec<Network> {
         let mut all: Vec<Network> =
             self.lock().networks.values().map(|local| local.network.clone()).collect();
@@ -198,12 +224,17 @@ impl Networks {
         all
     }
 
-    /// One local network by id, name or unique prefix of the id.
+    /// Looks up a local network by ID, name or unique ID prefix.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NetworkError::NotFound`] if no network matches, or [`NetworkError::Ambiguous`] if several
+    /// do.
     pub fn inspect(&self, reference: &str) -> Result<Network> {
         Ok(find(&self.lock(), reference)?.network.clone())
     }
 
-    /// The containers in a network (local or overlay).
+    /// Lists the containers attached to a local or overlay network.
     pub fn members(&self, network_id: &NetworkId) -> Vec<Member> {
         let inner = self.lock();
         let mut members: Vec<Member> = inner
@@ -221,7 +252,12 @@ impl Networks {
         members
     }
 
-    /// Removes a network that no running container uses.
+    /// Removes a local network and returns it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `reference` does not match exactly one network, the network is predefined or used by a
+    /// running container or another network, or the records or firewall cannot be updated.
     pub fn remove(&self, reference: &str) -> Result<Network> {
         self.undefine(reference).inspect(|network| self.settle_network(&network.id))
     }
@@ -249,11 +285,11 @@ impl Networks {
     fn remove_links(&self, local: &LocalNetworkState) {
         if let Some(own) = local.driven.own_link()
             && let Ok(Some(link)) = self.host.link(own)
-            // A bridge that the user made is kept.
+            // Keep bridges created by the user.
             && link.alias == format!("{}:{}", self.config.table, local.network.id)
             && let Err(error) = self.host.delete_links(&[own.to_owned()])
         {
-            tracing::warn!(link = own, %error, "the link of a removed network stays until the next start");
+            tracing::warn!(link = own, %error, "failed to delete a removed network's link; it will be deleted when the daemon restarts");
         }
         let is_used =
             |name| self.lock().networks.values().any(|other| other.driven.parent_link() == Some(name));
@@ -262,17 +298,17 @@ impl Networks {
             && link.alias == self.host.vlan_alias()
             && let Err(error) = self.host.delete_links(&[link.name])
         {
-            tracing::warn!(link = parent, %error, "the VLAN of a removed network stays");
+            tracing::warn!(link = parent, %error, "failed to delete a removed network's VLAN interface");
         }
     }
 
     pub(crate) fn keep_networks(&self) -> Result<()> {
-        // The lock is held during the write, so that two writers cannot change places.
+        // Hold the lock while writing, so that concurrent writes cannot be reordered.
         let inner = self.lock();
         self.store.keep_networks(inner.networks.values().map(|local| local.network.clone()).collect())
     }
 
-    /// Creates `bridge`, `host` and `none` at the first start.
+    /// Creates the `bridge`, `host` and `none` networks if they do not exist.
     pub(crate) fn add_predefined(&self) -> Result<()> {
         for (name, driver) in [("bridge", "bridge"), ("host", "host"), ("none", "null")] {
             if self.lock().networks.values().any(|local| local.network.spec.name == name) {
@@ -296,8 +332,8 @@ impl Networks {
         self.keep_networks()
     }
 
-    /// Applies the settings to the default bridge. This happens at each start. Its subnets stay the same, because
-    /// containers have addresses in them.
+    /// Applies the daemon configuration to the default bridge on every start. Existing subnets are kept,
+    /// because containers have addresses in them.
     pub(crate) fn configure_default_bridge(&self, id: &NetworkId, spec: &mut NetworkSpec) -> Result<()> {
         let wanted = &self.config.default_bridge;
         if wanted.is_off && self.may_switch_off(id)? {
@@ -323,12 +359,12 @@ impl Networks {
             spec.enable_ipv6 = Some(true);
             // Containers need this network, with or without IPv6.
             if let Err(error) = self.host.forward_ipv6().and_then(|()| self.add_subnets(id, spec)) {
-                tracing::error!(cause = crate::chain(&error), "the default network has no IPv6");
+                tracing::error!(cause = crate::chain(&error), "failed to enable IPv6 on the default network");
                 spec.enable_ipv6 = Some(false);
             }
         }
         if spec.enable_ipv6 == Some(false) {
-            // Another network may get the subnet.
+            // Release the IPv6 subnet for use by other networks.
             spec.ipam.config.retain(|config| !config.subnet.contains(':'));
         }
         for config in &mut spec.ipam.config {
@@ -336,7 +372,7 @@ impl Networks {
             let range = of_family(&wanted.ranges, subnet.family());
             let inside = |range: &Subnet| subnet.contains(range.address());
             if let Some(range) = range.filter(|range| !inside(range)) {
-                tracing::warn!(%range, %subnet, "the default network has no such part to give addresses from");
+                tracing::warn!(%range, %subnet, "ignoring an IP range that is outside the default network's subnet");
             }
             config.ip_range = range.filter(inside).map(|range| range.to_string()).unwrap_or_default();
             if let Some(address) = of_family(&wanted.addresses, subnet.family())
@@ -348,14 +384,15 @@ impl Networks {
                     wanted = %address,
                     %subnet,
                     gateway,
-                    "the default network keeps the subnet and the gateway that it was made with, because containers use them"
+                    "keeping the default network's original subnet and gateway because containers use them"
                 );
             }
         }
         Ok(())
     }
 
-    /// Containers outlive the daemon, and keep their network. The default bridge then stays until a later start.
+    /// Returns whether the default bridge can be disabled. Containers outlive the daemon, so this is deferred
+    /// to a later start while any are still attached.
     fn may_switch_off(&self, id: &NetworkId) -> Result<bool> {
         let is_connected =
             |sandbox: &SandboxRecord| addresses_of(sandbox).any(|endpoint| endpoint.network == id);
@@ -363,26 +400,26 @@ impl Networks {
         let running = sandboxes.filter(|sandbox| NetNs::open(&self.store.netns(&sandbox.spec.id)).is_ok());
         let names: Vec<String> = running.map(|sandbox| sandbox.spec.name).collect();
         if !names.is_empty() {
-            tracing::warn!(containers = ?names, "bridge=none has no effect yet: stop these containers, and start the daemon again");
+            tracing::warn!(containers = ?names, "bridge=none has no effect yet: stop these containers and restart the daemon");
         }
         Ok(names.is_empty())
     }
 
-    /// The subnets of the host that are not those of the default bridge. If only our files were lost, the bridge
-    /// still exists, and its own subnet is not a conflict.
+    /// Returns the host's subnets, excluding the default bridge's. If the state files were lost, the bridge
+    /// still exists and must not conflict with itself.
     fn used_by_others(&self) -> Result<Vec<Subnet>> {
         let mut used = self.host.used_subnets()?;
         used.retain(|subnet| !self.link_has(&self.config.default_bridge.link, *subnet));
         Ok(used)
     }
 
-    /// The subnets of all networks.
+    /// Returns the subnets of all local and overlay networks.
     fn taken(&self, inner: &Inner) -> Vec<Subnet> {
         let local = inner.networks.values().flat_map(|local| local.driven.layouts());
         local.map(|layout| layout.subnet).chain(self.overlay.subnets()).collect()
     }
 
-    /// Gives the default bridge a subnet in each of its families that has none.
+    /// Allocates a subnet to the default bridge for each enabled address family that lacks one.
     fn add_subnets(&self, id: &NetworkId, spec: &mut NetworkSpec) -> Result<()> {
         let wanted = &self.config.default_bridge;
         for family in spec.families() {
@@ -404,7 +441,7 @@ impl Networks {
         Ok(())
     }
 
-    /// Fills in driver, scope and addresses, and refuses overlapping subnets.
+    /// Fills in the driver, scope and IPAM configuration, and rejects overlapping subnets.
     fn complete(&self, inner: &Inner, id: &NetworkId, spec: &mut NetworkSpec, used: &[Subnet]) -> Result<()> {
         if spec.driver.is_empty() {
             spec.driver = "bridge".into();
@@ -445,7 +482,7 @@ impl Networks {
             let gateway = layout.gateway.filter(|_| needed).map(|ip| ip.to_string()).unwrap_or_default();
             configs.push(IpamConfig { subnet: layout.subnet.to_string(), gateway, ..config });
         }
-        // Subnets of other families have no effect, but containers may name addresses in them.
+        // Keep subnets of disabled address families, because containers may still request addresses in them.
         let families = spec.families();
         let is_other =
             |c: &IpamConfig| Subnet::parse(&c.subnet).is_ok_and(|s| !families.contains(&s.family()));
@@ -454,8 +491,8 @@ impl Networks {
         Ok(())
     }
 
-    /// The pools for subnets of a family. Without other settings, IPv6 has a unique local network for this
-    /// node. It is derived from the id of the default network, which is random and does not change.
+    /// Returns the address pools for `family`. IPv6 defaults to a per-node unique local prefix derived from
+    /// the default network's ID, which is random and stable.
     fn pools(&self, inner: &Inner, id: &NetworkId, family: IpFamily) -> Vec<AddressPool> {
         let mut pools = self.config.pools.clone();
         pools.retain(|pool| pool.base.family() == family);
@@ -466,7 +503,7 @@ impl Networks {
         pools
     }
 
-    /// Refuses a subnet that another network or the host uses.
+    /// Rejects a subnet that overlaps another network or a host route.
     fn check_free(
         &self,
         spec: &NetworkSpec,
@@ -501,7 +538,7 @@ fn check_name_is_free(inner: &Inner, name: &str) -> Result<()> {
     }
 }
 
-/// Refuses a network in which a container runs.
+/// Fails if a running container is attached to the network.
 fn check_unused(inner: &Inner, local: &LocalNetworkState) -> Result<()> {
     let (id, name) = (&local.network.id, &local.network.spec.name);
     let users: Vec<String> = inner
@@ -516,7 +553,8 @@ fn check_unused(inner: &Inner, local: &LocalNetworkState) -> Result<()> {
     Ok(())
 }
 
-/// The configuration of a subnet whose gateway has this address, unless the address is the subnet's own.
+/// Builds an IPAM config from a CIDR address. The address becomes the gateway unless it is the network
+/// address.
 fn own_address(address: Subnet) -> IpamConfig {
     let subnet = address.network();
     let gateway = if address == subnet { String::new() } else { address.address().to_string() };
@@ -548,7 +586,7 @@ fn follow_template(inner: &Inner, spec: &mut NetworkSpec) -> Result<()> {
     Ok(())
 }
 
-/// A configuration-only network stays as long as networks that were made from it exist.
+/// Fails if any network was created from the configuration-only network `name`.
 fn check_no_follower(inner: &Inner, name: &str) -> Result<()> {
     let follows = |local: &&LocalNetworkState| {
         local.network.spec.config_from.as_ref().is_some_and(|from| from.network == name)
@@ -576,7 +614,7 @@ fn check_link(inner: &Inner, new: &LocalNetworkState) -> Result<()> {
     }
 }
 
-/// Finds a network by id, name, or unique prefix of the id, in this order.
+/// Finds a network by ID, name or unique ID prefix, in that order.
 pub(crate) fn find<'a>(inner: &'a Inner, reference: &str) -> Result<&'a LocalNetworkState> {
     let reference = if reference == "default" { "bridge" } else { reference };
     if let Some(local) = NetworkId::parse(reference).ok().and_then(|id| inner.networks.get(&id)) {

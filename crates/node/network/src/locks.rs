@@ -1,7 +1,7 @@
-//! A lock lets only one thread at a time write the rules and names of a sandbox.
+//! Per-sandbox locks that serialize updates to a sandbox's rules and DNS names.
 //!
-//! The thread derives them from the newest state *while it holds the lock*. So an older state never
-//! overwrites a newer one.
+//! Updates are derived from the latest state *while the lock is held*, so stale state never overwrites newer
+//! state.
 
 use gantry_model::id::SandboxId;
 use parking_lot::Mutex;
@@ -15,7 +15,7 @@ pub(crate) struct SandboxLocks {
 }
 
 impl SandboxLocks {
-    /// Runs `work` while no other thread holds this sandbox's lock.
+    /// Runs `work` while holding the sandbox's lock.
     pub fn hold<T>(&self, sandbox: &SandboxId, work: impl FnOnce() -> T) -> T {
         let lock = {
             let mut open = self.open.lock();

@@ -1,8 +1,8 @@
-//! [`Networks`]: the networks, sandboxes and ports of this node, and how they are found again after a restart.
+//! [`Networks`], which tracks this node's networks, sandboxes and ports and recovers them after a restart.
 //!
-//! One lock protects the records of names, addresses and ports in use. The kernel's part of a request takes
-//! longer, and runs without the lock. Every sandbox is recorded before the kernel is changed. So if the
-//! daemon is killed, everything that it leaves belongs to a known sandbox.
+//! A single lock protects the records of names, addresses and ports in use. The slower kernel operations run
+//! without it. Every sandbox is recorded before the kernel is modified, so anything left behind by a crash
+//! belongs to a known sandbox.
 
 mod cluster;
 mod dns_supervision;
@@ -42,26 +42,26 @@ pub struct Networks {
     pub(crate) probes: crate::probe::Probes,
     pub(crate) shaping: Shaping,
     inner: Mutex<Inner>,
-    /// The content of the node's nftables table. The lock is held while the table is derived and written, so
-    /// that an older state never overwrites a newer one.
+    /// The rules last written to the node's nftables table. The lock is held while deriving and writing them,
+    /// so stale state never overwrites newer state.
     table: Mutex<Option<NodeRules>>,
-    /// The same for the rules and names of each sandbox.
+    /// Locks that serialize updates to each sandbox's rules and DNS names.
     pub(crate) locks: SandboxLocks,
     /// Held while a local network and its links are created or removed.
     pub(crate) definitions: Mutex<()>,
 }
 
-/// The records of this node.
+/// The node's in-memory network state.
 #[derive(Debug, Default)]
 pub(crate) struct Inner {
-    /// Local networks by id.
+    /// Local networks, keyed by ID.
     pub networks: BTreeMap<NetworkId, LocalNetworkState>,
-    /// Sandboxes by container id.
+    /// Sandboxes, keyed by container ID.
     pub sandboxes: HashMap<SandboxId, SandboxRecord>,
-    /// The sandboxes that are still being created. Other threads cannot write to their namespaces yet. The
-    /// creator writes everything at the end.
+    /// Sandboxes under construction. Other threads skip them, and the creating thread applies the latest
+    /// state when it finishes.
     pub building: HashSet<SandboxId>,
-    /// Host ports.
+    /// Reserved host ports.
     pub ports: Ports,
 }
 
@@ -70,9 +70,9 @@ pub(crate) struct Inner {
 pub(crate) struct LocalNetworkState {
     /// The network as clients see it.
     pub network: Network,
-    /// The same as its driver sees it.
+    /// The driver's view of the network.
     pub driven: Arc<dyn LocalNetwork>,
-    /// The assigned addresses in each of its subnets.
+    /// One address allocator per subnet.
     pub addresses: Vec<Addresses>,
 }
 
@@ -92,15 +92,21 @@ impl LocalNetworkState {
     }
 }
 
-/// Name of the bridge of a user's network.
+/// Returns the default bridge name for a user-defined network.
 pub fn bridge_link(id: &NetworkId) -> String {
     format!("br-{}", id.short())
 }
 
 impl Networks {
-    /// Opens the network layer in the calling thread's network namespace, which becomes the node's. Reads the
-    /// networks and sandboxes, makes the kernel match them, and removes everything that belongs to none. May
-    /// be repeated at any time.
+    /// Opens the network layer in the configured isolated namespace, or else in the calling thread's.
+    ///
+    /// Loads the stored networks and sandboxes, reconciles the kernel with them, and removes orphaned
+    /// resources. Recovery is idempotent.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the stored state cannot be loaded, the namespace or netlink sockets cannot be opened,
+    /// forwarding or nftables cannot be configured, or the port forwarder cannot be started.
     pub fn open(config: NetworkConfig) -> Result<Arc<Self>> {
         let store = Store::open(&config.state_dir, &config.run_dir)?;
         let host = match &config.isolated_netns {
@@ -131,17 +137,19 @@ impl Networks {
         Ok(networks)
     }
 
-    /// The configuration.
+    /// Returns the configuration that the network layer was opened with.
     pub fn config(&self) -> &NetworkConfig {
         &self.config
     }
 
-    /// So many bits a second of the node's link can be promised in each direction.
+    /// Returns the bandwidth that can be guaranteed in each direction, in bits per second, or `None` if the
+    /// node offers no guarantees.
     pub fn reservable_rate(&self) -> Option<u64> {
         self.shaping.reservable()
     }
 
-    /// So many bits a second are promised to the sandboxes, in the direction that has more.
+    /// Returns the total bandwidth guaranteed to sandboxes, in bits per second, for whichever direction is
+    /// higher.
     pub fn guaranteed_rate(&self) -> u64 {
         let add = |(inward, outward): (u64, u64), record: &SandboxRecord| {
             let rates = record.spec.rates;
@@ -151,8 +159,8 @@ impl Networks {
         inward.max(outward)
     }
 
-    /// Ends processes that are useful only while this node has containers: the resolver, if there is no
-    /// sandbox. Call this when the daemon stops normally.
+    /// Stops the resolver and port forwarder if there are no sandboxes. Call this on graceful daemon
+    /// shutdown.
     pub fn shutdown(&self) {
         if self.lock().sandboxes.is_empty() {
             self.dns.end();
@@ -160,14 +168,23 @@ impl Networks {
         }
     }
 
-    /// Removes everything: sandboxes, links, routes, the nftables table, the resolver and the files.
-    /// Continues after a failure, and returns the first one.
+    /// Removes all sandboxes, links, routes and state files, the nftables table and the resolver.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`Self::take_down`] fails or the files cannot be removed. Both steps are always attempted.
     pub fn destroy(&self) -> Result<()> {
         let taken_down = self.take_down();
         self.store.remove().and(taken_down)
     }
 
-    /// Removes what a reboot removes. The networks' definitions stay, and the next [`Networks::open`] makes them again.
+    /// Removes all runtime state, as a reboot would. Network definitions are kept, and the next
+    /// [`Networks::open`] recreates the networks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a sandbox, link, qdisc or the nftables table cannot be removed. All steps are attempted, and
+    /// the last error is returned.
     pub fn take_down(&self) -> Result<()> {
         let mut failure = self.retain_sandboxes(|_| false).err();
         failure = self.withdraw_overlay().err().or(failure);
@@ -196,7 +213,7 @@ impl Networks {
         failure.map_or(Ok(()), Err)
     }
 
-    /// Runs `f` in the namespace in which clients look for published ports.
+    /// Runs `f` in the namespace where clients connect to published ports.
     pub(crate) fn outside<T: Send>(&self, f: impl FnOnce() -> T + Send) -> Result<T> {
         if self.config.isolated_netns.is_some() { Ok(f()) } else { self.host.run(f) }
     }
@@ -218,14 +235,14 @@ impl Networks {
         }
         self.host.remove_draft()?;
         let locals: Vec<LocalNetworkState> = self.lock().networks.values().cloned().collect();
-        // This comes before new bridges are created. If the data folder was lost, an old network still has
-        // the default bridge's name.
+        // Do this before creating bridges: if the data directory was lost, a stale bridge still has the
+        // default bridge's name.
         self.remove_stale_bridges(&locals)?;
         for local in &locals {
             if let Err(error) = self.ensure_links(local) {
                 // One broken network (whose bridge's name is taken, for example) must not stop the node.
                 let cause = crate::chain(&error);
-                tracing::error!(network = local.network.spec.name, cause, "the network can't be used");
+                tracing::error!(network = local.network.spec.name, cause, "failed to set up the network");
             }
         }
         if let Some(state) = self.store.overlay.load()? {
@@ -234,7 +251,7 @@ impl Networks {
         if let Err(error) = self.apply_known(None, self.overlay.state().as_deref()) {
             tracing::error!(
                 cause = crate::chain(&error),
-                "cluster networks are not whole; the next state is applied anew"
+                "failed to restore cluster networks; retrying on the next state update"
             );
         }
         let sandboxes: Vec<SandboxRecord> = self.lock().sandboxes.values().cloned().collect();
@@ -246,7 +263,7 @@ impl Networks {
         ) {
             tracing::error!(
                 cause = crate::chain(&error),
-                "--network-rate has no effect, and this node promises no bandwidth"
+                "failed to apply --network-rate; this node cannot guarantee bandwidth"
             );
         }
         self.refresh_table()?;
@@ -254,15 +271,18 @@ impl Networks {
         Ok(())
     }
 
-    /// Gantry does not change the host's firewall, but tells the user why packets are not forwarded.
+    /// Warns if the host's firewall, which Gantry never modifies, drops forwarded packets.
     fn warn_of_dropping_chains(&self) {
         match self.host.netfilter(crate::doctor::dropping_chains) {
             Ok(chains) if chains.is_empty() => {}
             Ok(chains) => tracing::warn!(
                 chains = chains.join(", "),
-                "the host's firewall drops forwarded packets by default; containers are reached only as far as its rules accept it"
+                "the host's firewall drops forwarded packets by default; containers are only reachable \
+                 where its rules allow"
             ),
-            Err(error) => tracing::debug!(cause = crate::chain(&error), "the host's chains can't be listed"),
+            Err(error) => {
+                tracing::debug!(cause = crate::chain(&error), "failed to list the host's nftables chains")
+            }
         }
     }
 
@@ -274,7 +294,7 @@ impl Networks {
             let local = LocalNetworkState::new(network, &link)?;
             self.lock().networks.insert(local.network.id.clone(), local);
         }
-        // This one comes last, because it may need another subnet.
+        // Load the default network last, because it may need a new subnet that avoids the others.
         for mut network in default {
             self.configure_default_bridge(&network.id, &mut network.spec)?;
             let local = LocalNetworkState::new(network, &self.config.default_bridge.link)?;
@@ -289,11 +309,13 @@ impl Networks {
             match NetNs::open(&self.store.netns(&id)) {
                 Ok(netns) => self.finish_leaving(&netns, &mut record)?,
                 Err(error) => {
-                    // The records do not survive a restart of the machine, so the namespace was there a moment ago.
+                    // Sandbox records do not survive a reboot, so the namespace should still be mounted.
                     tracing::warn!(
                         container = %id,
                         cause = crate::chain(&error),
-                        "the network of a container is not mounted here, and is given up; does this daemon run in a mount namespace of its own (PrivateTmp=, PrivateMounts=)?"
+                        "discarding a container's sandbox because its network namespace is not mounted; \
+                         check whether the daemon runs in a private mount namespace (PrivateTmp=, \
+                         PrivateMounts=)"
                     );
                     netns::delete(&self.store.netns(&id))?;
                     self.store.forget_sandbox(&id)?;
@@ -305,18 +327,18 @@ impl Networks {
                 let pools =
                     inner.networks.get_mut(network).into_iter().flat_map(|local| &mut local.addresses);
                 for pool in pools {
-                    // The pool of the other family refuses the address.
+                    // The other address family's pool rejects the address, which is expected.
                     let _ = pool.take(address);
                 }
             }
             let ports = &mut inner.ports;
             self.outside(|| record.ports.iter().for_each(|port| ports.retake(&port.bound)))?;
-            // A process that was killed while a container left a network may not have updated its ports.
+            // A crash during a disconnect may have left the published ports out of date.
             let before = record.ports.clone();
             if let Err(error) = self.settle_ports(&mut inner, &mut record) {
-                // If someone else has the port by now, that must not stop the node.
+                // A port that another process has taken must not prevent startup.
                 let cause = crate::chain(&error);
-                tracing::error!(container = %id, cause, "the published ports of a container lead nowhere");
+                tracing::error!(container = %id, cause, "failed to restore a container's published ports");
             }
             if record.ports != before {
                 self.store.keep_sandbox(&record)?;
@@ -326,7 +348,7 @@ impl Networks {
         Ok(())
     }
 
-    /// Removes links of networks that were being removed when the last daemon died, and a default bridge that is switched off.
+    /// Removes bridges left by a crash during network removal, and the default bridge if it is disabled.
     fn remove_stale_bridges(&self, locals: &[LocalNetworkState]) -> Result<()> {
         let prefix = format!("{}:", self.config.table);
         let links = self.host.route("links", |socket| socket.links())?;
@@ -350,7 +372,7 @@ impl Networks {
         local.driven.ensure_links(&self.host, &common)
     }
 
-    /// MTU of a bridge network that sets none.
+    /// Returns the MTU for bridge networks that do not set one.
     pub(crate) fn default_mtu(&self) -> Result<u32> {
         match self.config.mtu {
             Some(mtu) => Ok(mtu),
@@ -358,12 +380,12 @@ impl Networks {
         }
     }
 
-    /// Derives the node's nftables table again and writes it.
+    /// Regenerates and writes the node's entire nftables table.
     pub(crate) fn refresh_table(&self) -> Result<()> {
         self.write_table(&mut self.table.lock())
     }
 
-    /// Updates the node's table to the cluster's last state. Writes only the difference if possible.
+    /// Updates the node's nftables table to the latest cluster state, incrementally if possible.
     pub(crate) fn follow_table(&self) -> Result<()> {
         let mut written = self.table.lock();
         let rules = self.rules();
@@ -389,8 +411,8 @@ impl Networks {
         Ok(())
     }
 
-    /// Changes individual ports in the table. If the table does not have the expected content, writes all of
-    /// it.
+    /// Applies an incremental port update, falling back to a full rewrite if the table is not in the expected
+    /// state.
     pub(crate) fn change_ports(&self, change: gantry_linux::nft::Transaction) -> Result<()> {
         let order = self.table.lock();
         let done = self.host.netfilter(|socket| change.commit(socket));
@@ -398,7 +420,7 @@ impl Networks {
         match done {
             Ok(()) => Ok(()),
             Err(error) => {
-                tracing::debug!(%error, "single ports could not be changed; writing the whole table");
+                tracing::debug!(%error, "incremental port update failed; rewriting the nftables table");
                 self.refresh_table()
             }
         }
@@ -420,7 +442,7 @@ impl Networks {
     }
 }
 
-/// The table's entries for a sandbox's ports.
+/// Returns the firewall rules for a sandbox's published ports.
 pub(crate) fn port_rules(record: &SandboxRecord) -> Vec<PortRule> {
     let rule = |port: &crate::store::PortRecord| PortRule {
         host_ip: port.bound.host_ip,
@@ -431,15 +453,15 @@ pub(crate) fn port_rules(record: &SandboxRecord) -> Vec<PortRule> {
     record.ports.iter().map(rule).collect()
 }
 
-/// An address of a sandbox in a network.
+/// A sandbox's address on one network.
 pub(crate) struct EndpointRef<'a> {
-    /// Network id.
+    /// The network ID.
     pub network: &'a NetworkId,
-    /// Address.
+    /// The sandbox's IP address on that network.
     pub address: IpAddr,
 }
 
-/// The addresses of a sandbox.
+/// Iterates over a sandbox's addresses on all of its networks.
 pub(crate) fn addresses_of(record: &SandboxRecord) -> impl Iterator<Item = EndpointRef<'_>> {
     record.endpoints.iter().flat_map(|e| {
         e.endpoint.ips().map(|address| EndpointRef { network: &e.endpoint.network_id, address })

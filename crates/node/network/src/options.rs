@@ -1,41 +1,41 @@
-//! Options that clients give by name, for a network's driver or for an endpoint. Each option has an effect,
-//! or is refused, or causes a warning that it has no effect. None is ignored silently. Pure.
+//! Driver options for networks and endpoints. Every option is applied, rejected or reported in a warning,
+//! never silently ignored. Performs no I/O.
 
 use crate::error::{NetworkError, Result};
 use gantry_model::network::NetworkSpec;
 use std::collections::BTreeMap;
 
-/// Name of the link of a bridge network.
+/// Option that sets the bridge interface name.
 pub const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
-/// Whether containers may talk to each other.
+/// Option that controls inter-container communication.
 pub const ICC: &str = "com.docker.network.bridge.enable_icc";
-/// Whether the node masquerades outgoing traffic.
+/// Option that controls masquerading of outgoing traffic.
 pub const MASQUERADE: &str = "com.docker.network.bridge.enable_ip_masquerade";
-/// Host address of published ports that name none.
+/// Option that sets the default host IP for published ports.
 pub const HOST_IP: &str = "com.docker.network.bridge.host_binding_ipv4";
-/// The source address of outgoing traffic, instead of that of the outgoing link.
+/// Option that sets the SNAT source address for outgoing IPv4 traffic.
 pub const SOURCE_IPV4: &str = "com.docker.network.host_ipv4";
-/// The same for IPv6.
+/// Option that sets the SNAT source address for outgoing IPv6 traffic.
 pub const SOURCE_IPV6: &str = "com.docker.network.host_ipv6";
-/// MTU.
+/// Option that sets the network's MTU.
 pub const MTU: &str = "com.docker.network.driver.mtu";
-/// Prefix of interface names, instead of `eth`.
+/// Option that sets the prefix of container interface names (default `eth`).
 pub const INTERFACE_PREFIX: &str = "com.docker.network.container_iface_prefix";
-/// Whether there are IPv4 addresses, if the request itself does not say so.
+/// Option that controls IPv4 if the request does not set `EnableIPv4`.
 pub const ENABLE_IPV4: &str = "com.docker.network.enable_ipv4";
-/// The same for IPv6.
+/// Option that controls IPv6 if the request does not set `EnableIPv6`.
 pub const ENABLE_IPV6: &str = "com.docker.network.enable_ipv6";
 /// Docker marks its own default bridge with this option.
 pub const DEFAULT_BRIDGE: &str = "com.docker.network.bridge.default_bridge";
-/// Name of an endpoint's interface.
+/// Option that sets an endpoint's interface name.
 const INTERFACE_NAME: &str = "com.docker.network.endpoint.ifname";
-/// Settings of an endpoint's interface.
+/// Option that sets sysctls on an endpoint's interface.
 const INTERFACE_SYSCTLS: &str = "com.docker.network.endpoint.sysctls";
-/// Placeholder for the interface in the names of these settings.
+/// Placeholder for the interface name in endpoint sysctls.
 const PLACEHOLDER: &str = "IFNAME";
 
-/// Options that would change who can reach whom, and that are not supported. The listed values are accepted,
-/// because they request the normal behaviour.
+/// Unsupported options that affect reachability, each with the values that are accepted because they select
+/// the default behavior.
 const UNSUPPORTED: [(&str, &[&str]); 4] = [
     ("com.docker.network.bridge.gateway_mode_ipv4", &["nat"]),
     ("com.docker.network.bridge.gateway_mode_ipv6", &["nat"]),
@@ -43,10 +43,15 @@ const UNSUPPORTED: [(&str, &[&str]); 4] = [
     ("com.docker.network.bridge.trusted_host_interfaces", &[]),
 ];
 
-/// Options of any driver.
+/// Options accepted by every driver.
 const COMMON: [&str; 2] = [ENABLE_IPV4, ENABLE_IPV6];
 
-/// Refuses options that would have no effect although the user relies on them.
+/// Rejects options that cannot safely be ignored.
+///
+/// # Errors
+///
+/// Returns [`NetworkError::Invalid`] if an unsupported option has a non-default value or the interface prefix
+/// is invalid.
 pub fn check(spec: &NetworkSpec) -> Result<()> {
     let is_bridge = matches!(spec.driver.as_str(), "" | "bridge");
     let sources =
@@ -64,10 +69,10 @@ pub fn check(spec: &NetworkSpec) -> Result<()> {
     prefix(spec).map(drop)
 }
 
-/// The options of a request that have no effect, as a sentence for the user. `known` are those that the driver
-/// understands.
+/// Returns a user-facing warning that lists the spec's ignored options, if any. `known` holds the options
+/// that the driver supports.
 pub(crate) fn ignored(spec: &NetworkSpec, known: &[&str]) -> Option<String> {
-    // A template has no driver of its own, so its options are checked where it is used.
+    // A configuration-only network has no driver, so its options are checked when it is used.
     let means_nothing = |option: &&String| {
         !spec.config_only
             && !known.contains(&option.as_str())
@@ -78,21 +83,26 @@ pub(crate) fn ignored(spec: &NetworkSpec, known: &[&str]) -> Option<String> {
     unknown.extend(spec.ipam.options.keys().map(String::as_str));
     (!unknown.is_empty()).then(|| {
         let driver = if spec.driver.is_empty() { "bridge" } else { &spec.driver };
-        format!("options without a meaning for a network of driver {driver}: {}", unknown.join(", "))
+        format!("ignoring options not supported by the {driver} driver: {}", unknown.join(", "))
     })
 }
 
-/// The prefix of interface names in a network.
+/// Returns the prefix for container interface names on a network.
+///
+/// # Errors
+///
+/// Fails if the prefix is longer than 12 bytes or not valid in an interface name.
 pub fn prefix(spec: &NetworkSpec) -> Result<&str> {
     match spec.options.get(INTERFACE_PREFIX).map(String::as_str) {
         None | Some("") => Ok("eth"),
-        // A number follows the prefix.
+        // Leave space for the interface number.
         Some(prefix) if prefix.len() <= 12 && is_link_name(prefix) => Ok(prefix),
-        Some(other) => Err(NetworkError::Invalid(format!("invalid value of {INTERFACE_PREFIX}: {other:?}"))),
+        Some(other) => Err(NetworkError::Invalid(format!("invalid value for {INTERFACE_PREFIX}: {other:?}"))),
     }
 }
 
-/// Whether the kernel accepts a name for a link: dev_valid_name(), and the length of the field.
+/// Returns whether `name` is a valid interface name, following the kernel's `dev_valid_name()` and length
+/// limit.
 pub fn is_link_name(name: &str) -> bool {
     !name.is_empty()
         && name.len() <= 15
@@ -105,13 +115,17 @@ pub fn is_link_name(name: &str) -> bool {
 pub struct EndpointOptions {
     /// Name of the interface inside the container.
     pub interface: Option<String>,
-    /// Settings of the interface: names with [`PLACEHOLDER`] in place of the interface, and values.
+    /// Interface sysctls as name-value pairs, with [`PLACEHOLDER`] standing in for the interface name.
     pub sysctls: Vec<(String, String)>,
-    /// Options that have no effect here.
+    /// Names of unrecognized options.
     pub unknown: Vec<String>,
 }
 
 /// Parses the options of an endpoint.
+///
+/// # Errors
+///
+/// Returns [`NetworkError::Invalid`] if the interface name or a sysctl is malformed.
 pub fn endpoint(options: &BTreeMap<String, String>) -> Result<EndpointOptions> {
     let mut read = EndpointOptions::default();
     for (name, value) in options {
@@ -137,24 +151,24 @@ fn interface_sysctl(text: &str) -> Result<(String, String)> {
     let read = text.split_once('=').and_then(|(name, value)| {
         let mut parts: Vec<&str> = name.split('.').collect();
         let ["net", "ipv4" | "ipv6" | "mpls", _, interface, setting] = parts[..] else { return None };
-        // The stock client converts the whole value to lower case.
+        // The Docker CLI lowercases the whole value.
         let good = interface.eq_ignore_ascii_case(PLACEHOLDER) && !setting.is_empty() && !name.contains('/');
         parts[3] = PLACEHOLDER;
         good.then(|| (parts.join("/"), value.to_owned()))
     });
     read.ok_or_else(|| {
         NetworkError::Invalid(format!(
-            "invalid setting {text:?} in {INTERFACE_SYSCTLS}: the form is net.ipv4.conf.{PLACEHOLDER}.NAME=VALUE"
+            "invalid sysctl {text:?} in {INTERFACE_SYSCTLS}: expected net.ipv4.conf.{PLACEHOLDER}.NAME=VALUE"
         ))
     })
 }
 
-/// The name of a setting for a particular interface.
+/// Substitutes `interface` for the placeholder in a sysctl name.
 pub fn sysctl_of(name: &str, interface: &str) -> String {
     name.replace(PLACEHOLDER, interface)
 }
 
-/// Whether a container's settings turn IPv6 off on an interface. Those for that interface count more than the one for all.
+/// Returns whether the sysctls disable IPv6 on `interface`. A per-interface setting overrides `all`.
 pub fn turns_ipv6_off<'a>(sysctls: impl Iterator<Item = (String, &'a String)>, interface: &str) -> bool {
     let sysctls: BTreeMap<String, &String> =
         sysctls.map(|(name, value)| (name.replace('/', "."), value)).collect();
@@ -162,7 +176,7 @@ pub fn turns_ipv6_off<'a>(sysctls: impl Iterator<Item = (String, &'a String)>, i
     of(interface).or_else(|| of("all")).is_some_and(|value| value.trim() != "0")
 }
 
-/// Whether a setting belongs to one interface, which must exist before the setting can be written.
+/// Returns whether a sysctl applies to a specific interface, which must be created before it can be set.
 pub fn is_of_interface(sysctl: &str) -> bool {
     let separator = if sysctl.contains('/') { '/' } else { '.' };
     let parts: Vec<&str> = sysctl.split(separator).collect();
@@ -187,7 +201,7 @@ mod tests {
         assert!(check(&spec("bridge", &[(INTERFACE_PREFIX, "a/b")])).is_err());
         assert_eq!(ignored(&spec("bridge", &[(ICC, "false"), (UNSUPPORTED[0].0, "nat")]), &[ICC]), None);
         let told = ignored(&spec("", &[("colour", "red"), (ICC, "false")]), &[ICC]).expect("a warning");
-        assert!(told.ends_with("driver bridge: colour"), "{told}");
+        assert!(told.ends_with("bridge driver: colour"), "{told}");
     }
 
     #[test]

@@ -1,16 +1,14 @@
-//! Cluster networks on this node: the last state from the cluster, and how the kernel is made to match it.
+//! Reconciles this node's overlay networks with the latest cluster state.
 //!
-//! Each overlay network with a container on this node has a bridge (`gov` and the VNI), which has the
-//! network's gateway address, and a VXLAN device (`gvx` and the VNI) with one static entry for each container
-//! on other nodes. Nothing is learned or flooded. The gateway has the same address on every node, but no
-//! tunnel entry leads to it. So each container uses the gateway of its own node, and reaches the outside
-//! through that node without a second interface. The routing mesh has its own VXLAN device (`gmesh`), which
-//! only nodes use; see [`mesh`].
+//! Each overlay network with a local container has a bridge (`gov<VNI>`) that holds the gateway address, and
+//! a VXLAN device (`gvx<VNI>`) with a static entry for each remote container. There is no MAC learning or
+//! flooding. The gateway address is the same on every node and has no tunnel entry, so containers always use
+//! their local gateway and need no second interface for external traffic. The routing mesh has its own
+//! node-only VXLAN device (`gmesh`); see [`mesh`].
 //!
-//! A new state is applied in two steps. [`Networks::learn_overlay`] stores it, which costs next to nothing;
-//! from then on, new containers are created for this state. [`Networks::follow_overlay`] updates everything
-//! that exists. Both write only the differences. So the cost of one more service does not depend on how many
-//! there are.
+//! A new state is applied in two steps. [`Networks::learn_overlay`] records it, which is cheap and takes
+//! effect for new containers. [`Networks::follow_overlay`] then updates existing resources. Both are
+//! incremental, so the cost of adding a service does not depend on the number of services.
 //!
 //! [`Networks::learn_overlay`]: crate::Networks::learn_overlay
 //! [`Networks::follow_overlay`]: crate::Networks::follow_overlay
@@ -38,20 +36,20 @@ use std::sync::Arc;
 use tables::SandboxTable;
 use vip::Services;
 
-/// How much of each packet VXLAN needs over IPv4 and Ethernet. Over IPv6 it is 20 bytes more.
+/// VXLAN encapsulation overhead over IPv4, in bytes. IPv6 adds another 20.
 pub const VXLAN_OVERHEAD: u32 = 50;
-/// Link of the routing mesh.
+/// Name of the routing mesh's VXLAN device.
 pub const MESH_LINK: &str = "gmesh";
 
 pub(crate) const BRIDGE_PREFIX: &str = "gov";
 pub(crate) const TUNNEL_PREFIX: &str = "gvx";
 
-/// Name of the bridge of an overlay network.
+/// Returns the bridge name for an overlay network.
 pub fn bridge_link(vni: u32) -> String {
     format!("{BRIDGE_PREFIX}{vni}")
 }
 
-/// Name of the VXLAN device of an overlay network.
+/// Returns the VXLAN device name for an overlay network.
 pub fn tunnel_link(vni: u32) -> String {
     format!("{TUNNEL_PREFIX}{vni}")
 }
@@ -63,9 +61,9 @@ pub struct Overlay {
     table: String,
     node_address: Option<IpAddr>,
     known: Mutex<OverlayCache>,
-    /// The present links. The lock is held while links are changed.
+    /// The links as last applied. The lock is held while links are modified.
     applying: Mutex<Option<Links>>,
-    /// The state that this node matches. The lock is held while the node is updated.
+    /// The last fully applied state. The lock is held during reconciliation.
     following: Mutex<Option<Arc<OverlayState>>>,
 }
 
@@ -73,11 +71,11 @@ pub struct Overlay {
 struct OverlayCache {
     state: Option<Arc<OverlayState>>,
     underlay_mtu: Option<u32>,
-    /// The services of each network. If they do not change, the same object is kept.
+    /// The services on each network. The `Arc` is reused as long as they are unchanged.
     services: HashMap<NetworkId, Arc<Services>>,
-    /// The tables of sandboxes. A table that is being written is not in here.
+    /// Each sandbox's table. An entry is removed while its table is being written.
     tables: HashMap<SandboxId, SandboxTable>,
-    /// The addresses of this node's leaving tasks that are being stopped.
+    /// Addresses of local draining tasks that are now being stopped.
     closed: BTreeSet<IpAddr>,
 }
 
@@ -97,12 +95,12 @@ impl Overlay {
         self.known.lock()
     }
 
-    /// Locks the state that this node currently matches. Hold the guard while the node is updated.
+    /// Locks the last applied state. Hold the guard during reconciliation.
     pub(crate) fn followed(&self) -> MutexGuard<'_, Option<Arc<OverlayState>>> {
         self.following.lock()
     }
 
-    /// Stores a new state, or that there is none.
+    /// Records a new cluster state, or clears it if `state` is `None`.
     pub(crate) fn learn(&self, state: Option<OverlayState>) {
         let mut known = self.lock();
         let before = known.state.take();
@@ -134,7 +132,7 @@ impl Overlay {
         known.state = state.map(Arc::new);
     }
 
-    /// Notes that the task with these addresses is being stopped. Returns whether that is news for the mesh.
+    /// Records that the task with these addresses is being stopped. Returns whether the mesh needs an update.
     pub(crate) fn close(&self, addresses: &[IpAddr]) -> bool {
         let mut known = self.lock();
         let leaving = known.state.as_deref().map(mesh::leaving_here).unwrap_or_default();
@@ -143,25 +141,25 @@ impl Overlay {
         known.closed.len() > before
     }
 
-    /// The last state from the cluster.
+    /// Returns the latest cluster state.
     pub(crate) fn state(&self) -> Option<Arc<OverlayState>> {
         self.lock().state.clone()
     }
 
-    /// A network by id or name.
+    /// Looks up an overlay network by ID or name.
     pub(crate) fn network(&self, reference: &str) -> Option<Shared<OverlayNetwork>> {
         let state = self.state()?;
         let by_id = state.networks.iter().find(|network| network.id.as_str() == reference);
         by_id.or_else(|| state.networks.iter().find(|network| network.name == reference)).cloned()
     }
 
-    /// Subnets that local networks must not take.
+    /// Returns the overlay subnets, which local networks must not overlap.
     pub(crate) fn subnets(&self) -> Vec<Subnet> {
         let known = self.lock();
         known.state.iter().flat_map(|state| &state.networks).flat_map(|n| n.subnets.iter().copied()).collect()
     }
 
-    /// MTU of a network.
+    /// Returns a network's MTU, defaulting to the tunnel MTU.
     pub(crate) fn mtu(&self, host: &Host, network: &OverlayNetwork) -> Result<u32> {
         match network.mtu {
             Some(mtu) => Ok(mtu),
@@ -169,12 +167,13 @@ impl Overlay {
         }
     }
 
-    /// MTU inside the tunnels.
+    /// Returns the uplink MTU minus the VXLAN overhead.
     pub(crate) fn tunnel_mtu(&self, host: &Host) -> Result<u32> {
         let (cached, address) = {
             let known = self.lock();
             let address = known.state.as_ref().map(|state| state.node_address);
-            // A node that nobody reaches has no tunnels yet. Its networks already leave room for them.
+            // A node with a loopback address has no tunnels yet, but its networks already allow for the
+            // overhead.
             (known.underlay_mtu, address.filter(|address| !address.is_loopback()))
         };
         let underlay = match cached {
@@ -186,7 +185,7 @@ impl Overlay {
             - if address.is_some_and(|ip| ip.is_ipv6()) { VXLAN_OVERHEAD + 20 } else { VXLAN_OVERHEAD })
     }
 
-    /// The rules for the bridges of overlay networks.
+    /// Returns the firewall settings for the overlay bridges.
     pub(crate) fn bridge_rules(&self) -> Vec<BridgeRules> {
         let known = self.lock();
         let rules = |network: &Shared<OverlayNetwork>| BridgeRules {
@@ -201,14 +200,14 @@ impl Overlay {
         known.state.iter().flat_map(|state| &state.networks).map(rules).collect()
     }
 
-    /// The rules for the mesh.
+    /// Returns the firewall settings for the routing mesh.
     pub(crate) fn mesh_rules(&self) -> Option<MeshRules> {
         let known = self.lock();
         mesh::rules(known.state.as_ref()?, &known.closed)
     }
 }
 
-/// The address of a link, for the mesh.
+/// Builds a /32 or /128 address for the mesh link.
 pub(crate) fn host_address(link: u32, ip: IpAddr) -> Address {
     Address { link, ip, prefix: if ip.is_ipv4() { 32 } else { 128 } }
 }

@@ -1,7 +1,8 @@
-//! Networks whose driver or whose addresses are a plug-in's (libnetwork's remote driver and remote IPAM).
+//! Network and IPAM plugins (libnetwork's remote driver and remote IPAM protocols).
 //!
-//! No lock is held while a plug-in is asked. Each thing that a plug-in gives is a debt of the network or the endpoint
-//! (`gantry_plugin::PendingCleanups`), so it is given back whatever dies in between.
+//! No lock is held during plugin calls. Every resource obtained from a plugin is registered in
+//! `gantry_plugin::PendingCleanups` under its network or endpoint, so it is released even if the daemon or
+//! plugin crashes.
 
 mod driver;
 mod ipam;
@@ -26,12 +27,12 @@ fn endpoint_holder(sandbox: &SandboxId, network: &NetworkId) -> String {
     format!("{ENDPOINT}{sandbox} {network}")
 }
 
-/// The plug-in that hands out the addresses of a network, if it has one.
+/// Returns the name of a network's IPAM plugin, if it uses one.
 fn ipam_of(spec: &NetworkSpec) -> Option<&str> {
     Some(spec.ipam.driver.as_str()).filter(|name| !matches!(*name, "" | DEFAULT_IPAM | NULL_IPAM))
 }
 
-/// Whether making a network may mean waiting for a plug-in.
+/// Returns whether creating the network may block on a network or IPAM plugin.
 pub fn needs_plugin(spec: &NetworkSpec) -> bool {
     crate::drivers::find(&spec.driver).is_err() || ipam_of(spec).is_some()
 }
@@ -52,7 +53,7 @@ impl Networks {
         })
     }
 
-    /// Whether a plug-in drives the network with this id. It gets all options of an endpoint.
+    /// Returns whether the network's driver is a plugin. Plugins receive all endpoint options.
     pub fn is_of_plugin(&self, network: &NetworkId) -> bool {
         self.lock()
             .networks
@@ -60,22 +61,22 @@ impl Networks {
             .is_some_and(|it| crate::drivers::find(&it.network.spec.driver).is_err())
     }
 
-    /// Gives back what plug-ins have given a network. Blocks.
+    /// Releases a network's plugin resources. Blocks on the plugin calls.
     pub(crate) fn settle_network(&self, network: &NetworkId) {
         self.pending_cleanups().release(&network_holder(network));
     }
 
-    /// The same without waiting.
+    /// Releases a network's plugin resources in the background.
     pub(crate) fn settle_network_later(&self, network: &NetworkId) {
         self.pending_cleanups().release_orphans(NETWORK, |other| other != network.as_str());
     }
 
-    /// Gives back what plug-ins have given a sandbox in a network. Blocks.
+    /// Releases an endpoint's plugin resources. Blocks on the plugin calls.
     pub(crate) fn settle_endpoint(&self, sandbox: &SandboxId, network: &NetworkId) {
         self.pending_cleanups().release(&endpoint_holder(sandbox, network));
     }
 
-    /// Gives back what belongs to no network and no endpoint any more.
+    /// Releases plugin resources whose network or endpoint no longer exists.
     pub(crate) fn settle_strays(&self) {
         let inner = self.lock();
         self.pending_cleanups().release_orphans(ENDPOINT, |holder| {

@@ -1,7 +1,9 @@
-//! Host ports. While the daemon runs, a bound socket holds each published port, so that no process of the
-//! host can take it. If a process already has the port, that is noticed at once. The sockets carry no
-//! traffic, because nftables translates packets before they reach them. Only a node that is apart has them served
-//! ([`crate::forwarder`]).
+//! Host port reservations.
+//!
+//! While the daemon runs, each published port is reserved by a bound socket, which detects conflicts
+//! immediately and keeps host processes from taking the port. The sockets carry no traffic, because nftables
+//! translates packets first. The exception is a node in an isolated namespace, where [`crate::forwarder`]
+//! serves them.
 
 use crate::error::{NetworkError, Result};
 use crate::sandbox::{BoundPort, PortSpec};
@@ -12,16 +14,16 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// A port of the host.
+/// The protocol, number and IP address of a host port.
 type Key = (Transport, u16, IpAddr);
 
-/// A port of the routing mesh, and the only address at which it answers, if there is one.
+/// The protocol, number and optional host IP of a routing mesh port.
 type IngressKey = (Transport, u16, Option<IpAddr>);
 
-/// How many times a random port is tried until one is free on all addresses.
+/// Maximum number of attempts to find a random port that is free on all addresses.
 const MAX_RANDOM_PORT_ATTEMPTS: u16 = 16;
 
-/// The addresses at which a port of the mesh is held.
+/// Returns the addresses on which to reserve a mesh port.
 fn places(host_ip: Option<IpAddr>) -> Vec<IpAddr> {
     match host_ip {
         Some(ip) => vec![ip],
@@ -29,7 +31,7 @@ fn places(host_ip: Option<IpAddr>) -> Vec<IpAddr> {
     }
 }
 
-/// The held ports.
+/// The set of reserved host ports.
 #[derive(Debug, Default)]
 pub struct Ports {
     held: BTreeMap<Key, Option<OwnedFd>>,
@@ -37,7 +39,7 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// Takes one free port that fits and is the same on all these addresses. The calling thread must be in
+    /// Reserves a port that matches `spec` and is free on all of `host_ips`. The calling thread must be in
     /// the node's namespace.
     pub fn take(&mut self, spec: &PortSpec, host_ips: &[IpAddr]) -> Result<Vec<BoundPort>> {
         let (first, last) = spec.host_ports;
@@ -74,8 +76,8 @@ impl Ports {
         Ok(taken)
     }
 
-    /// Takes a port again after a restart. It stays ours even if a process of the host has bound it
-    /// meanwhile, because the translation comes first.
+    /// Reserves a port again after a restart. The port stays published even if a host process has bound it in
+    /// the meantime, because DNAT takes precedence.
     pub fn retake(&mut self, port: &BoundPort) {
         let socket = hold(port.host_ip, port.host_port, port.protocol).ok().and_then(|(socket, _)| socket);
         self.held.insert((port.protocol, port.host_port, port.host_ip), socket);
@@ -86,8 +88,8 @@ impl Ports {
         self.held.remove(&(port.protocol, port.host_port, port.host_ip));
     }
 
-    /// Holds exactly these ports for the routing mesh. If a container or a process of the host has one of
-    /// them, it keeps it too, and the log says so.
+    /// Sets the ports reserved for the routing mesh. Conflicts with containers or host processes are only
+    /// logged.
     pub fn hold_ingress(&mut self, wanted: &BTreeSet<IngressKey>) {
         self.ingress.retain(|key, _| wanted.contains(key));
         for key @ (protocol, port, host_ip) in wanted {
@@ -96,16 +98,16 @@ impl Ports {
             }
             let all = places(*host_ip);
             if all.iter().any(|ip| self.collides(*ip, *port, *protocol)) {
-                tracing::warn!(port, %protocol, "a container of this node publishes a port of the routing mesh; it is answered first");
+                tracing::warn!(port, %protocol, "a container on this node publishes a routing mesh port and takes precedence over the mesh");
             }
             let held = all.into_iter().filter_map(|ip| match hold(ip, *port, *protocol) {
                 Ok((socket, _)) => socket,
                 // On a node without IPv6, no process can bind the port there.
                 Err(Errno::AFNOSUPPORT) => None,
-                // It is the address of another node.
+                // The address belongs to another node.
                 Err(Errno::ADDRNOTAVAIL) => None,
                 Err(error) => {
-                    tracing::warn!(port, %protocol, %error, "a port of the routing mesh can't be held; the mesh answers it all the same");
+                    tracing::warn!(port, %protocol, %error, "failed to reserve a routing mesh port; the mesh still serves it");
                     None
                 }
             });
@@ -113,7 +115,7 @@ impl Ports {
         }
     }
 
-    /// Fails if somebody on this node already answers at a port that is to join the routing mesh. He would lose it.
+    /// Fails if a container or host process is using a port that the routing mesh would take over.
     pub fn check_ingress(&self, protocol: Transport, port: u16, host_ip: Option<IpAddr>) -> Result<()> {
         let is_meshed = |key: &&IngressKey| (key.0, key.1) == (protocol, port);
         if self
@@ -131,7 +133,7 @@ impl Ports {
             if self.collides(ip, port, protocol) {
                 return Err(NetworkError::PortAllocated { address: address() });
             }
-            // Other errors say that the port can't be used there, so nobody does.
+            // Any other error means that the port cannot be bound there at all, so there is no conflict.
             if let Err(source @ Errno::ADDRINUSE) = hold(ip, port, protocol) {
                 let protocol = protocol.to_string();
                 return Err(NetworkError::PortBind { address: address(), protocol, source: source.into() });
@@ -140,7 +142,7 @@ impl Ports {
         Ok(())
     }
 
-    /// The addresses at which ports of the mesh are held.
+    /// Returns the socket addresses reserved for the routing mesh.
     pub(crate) fn meshed(&self) -> impl Iterator<Item = (Transport, SocketAddr)> {
         let all = |&(protocol, port, host_ip): &IngressKey| {
             places(host_ip).into_iter().map(move |ip| (protocol, SocketAddr::new(ip, port)))
@@ -148,7 +150,8 @@ impl Ports {
         self.ingress.keys().flat_map(all)
     }
 
-    /// A socket of a held port. It is a new one if somebody else had the port when it was taken again.
+    /// Duplicates the socket that reserves a port, or binds a new one if the port was busy when the daemon
+    /// restarted.
     pub(crate) fn socket(&self, protocol: Transport, at: SocketAddr) -> std::io::Result<OwnedFd> {
         let is_it = |socket: &&OwnedFd| rustix::net::getsockname(socket).is_ok_and(|name| name == at.into());
         let meshed = self.ingress.iter().filter(|(key, _)| key.0 == protocol).flat_map(|(_, all)| all);
@@ -172,7 +175,7 @@ impl Ports {
         };
         let (socket, got) = hold(ip, port, protocol).map_err(|errno| match errno {
             Errno::ACCESS => NetworkError::Refused(format!(
-                "publish {}: without root, ports begin at the host's net.ipv4.ip_unprivileged_port_start",
+                "cannot publish {}: ports below the host's net.ipv4.ip_unprivileged_port_start require root",
                 address()
             )),
             _ => fail(errno),
@@ -200,12 +203,12 @@ impl Ports {
     }
 }
 
-/// Binds a socket. Returns it with its port.
+/// Binds a socket and returns it with the bound port number.
 fn hold(ip: IpAddr, port: u16, protocol: Transport) -> rustix::io::Result<(Option<OwnedFd>, u16)> {
     let kind = match protocol {
         Transport::Tcp => SocketType::STREAM,
         Transport::Udp => SocketType::DGRAM,
-        // The kernel may not support SCTP sockets. Then only our own list protects the port.
+        // The kernel may not support SCTP sockets, so SCTP ports are only reserved in memory.
         Transport::Sctp => return if port == 0 { Err(Errno::OPNOTSUPP) } else { Ok((None, port)) },
     };
     let family = if ip.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
@@ -215,8 +218,8 @@ fn hold(ip: IpAddr, port: u16, protocol: Transport) -> rustix::io::Result<(Optio
         rustix::net::sockopt::set_ipv6_v6only(&socket, true)?;
     }
     if protocol == Transport::Tcp {
-        // Old connections in TIME_WAIT must not block the port. With this option, only a listening socket
-        // keeps out another one that also has the option.
+        // Connections in TIME_WAIT must not block the port. With SO_REUSEADDR, the socket must also listen to
+        // exclude other sockets that set the option.
         rustix::net::sockopt::set_socket_reuseaddr(&socket, true)?;
     }
     rustix::net::bind(&socket, &SocketAddr::new(ip, port))?;

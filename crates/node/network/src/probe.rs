@@ -1,13 +1,13 @@
-//! Probes: each node checks whether the tunnel carries packets to and from every other node, small ones and
-//! those of full size.
+//! Connectivity probes, which check that the tunnel carries both small and full-size packets to and from
+//! every other node.
 //!
-//! Once a second, a node sends each other node a small and a full-size packet inside the mesh's tunnel, which
-//! must not be fragmented. Outside the tunnel it sends a control packet that says what it has heard from that
-//! node. So both ends know both directions, and can tell a blocked tunnel from a node that is down. A state
-//! is reported within five seconds.
+//! Once a second, each node sends every peer a small and a full-size packet through the mesh tunnel, with
+//! fragmentation disabled. It also sends a control packet outside the tunnel that lists the probes received
+//! from that peer. Both ends therefore know the state of both directions and can distinguish a blocked tunnel
+//! from a node that is down. State changes are reported within five seconds.
 //!
-//! It also sends an ICMP echo request to the other node's kernel. A node that gave signs of life before but
-//! now gives none at all is *silent*.
+//! Each round also includes an ICMP echo request. A node that used to respond but no longer responds to
+//! anything is considered *silent*.
 
 mod echo;
 mod paths;
@@ -29,21 +29,21 @@ use std::io;
 use std::net::{IpAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-/// The time between two rounds of probes.
+/// Interval between probe rounds.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// If the thread itself did not run for this long, it cannot have heard anyone.
+/// A gap between rounds longer than this means that the probe thread stalled and may have missed packets.
 const STALL_THRESHOLD: Duration = Duration::from_millis(1500);
 const MAGIC: &[u8; 4] = b"GtyP";
 /// Size of the IP and UDP headers.
 const HEADERS_LEN: u32 = 28;
 
-/// The content of a packet. Zeros follow up to the size that is tested.
+/// A probe payload. It is zero-padded to the size being tested.
 #[derive(Debug, Serialize, Deserialize)]
 enum Packet {
-    /// Inside the tunnel: a packet of this size, including the IP header.
+    /// A probe sent through the tunnel. `size` includes the IP header.
     Tunnel { from: NodeId, size: u32 },
-    /// Outside the tunnel: this node's largest size, for how many milliseconds it has been listening, and
-    /// what it heard from the other node (size, and how many milliseconds ago).
+    /// A status packet sent outside the tunnel. It holds the sender's tunnel MTU, how long it has been
+    /// listening, and the size and age of each probe it received. Times are in milliseconds.
     Control {
         from: NodeId,
         full: u32,
@@ -53,7 +53,7 @@ enum Packet {
     },
 }
 
-/// The value for nodes of a version that does not send this field.
+/// Returns the default for `listening`, which older versions do not send.
 fn for_ever() -> u64 {
     u64::MAX
 }
@@ -76,7 +76,7 @@ fn decode(bytes: &[u8]) -> Option<Packet> {
     serde_json::from_slice(rest.get(2..2 + len)?).ok()
 }
 
-/// The last reports, which the probing thread updates.
+/// The latest results from the probe thread.
 #[derive(Debug, Default)]
 pub(crate) struct Probes {
     reports: Mutex<Vec<PathReport>>,
@@ -84,12 +84,12 @@ pub(crate) struct Probes {
 }
 
 impl Probes {
-    /// The latest report for each path.
+    /// Returns the latest report for each path.
     pub fn reports(&self) -> Vec<PathReport> {
         self.reports.lock().clone()
     }
 
-    /// The nodes that have stopped responding.
+    /// Returns the nodes that have stopped responding.
     pub fn silent_nodes(&self) -> Vec<NodeId> {
         self.silent.lock().clone()
     }
@@ -120,7 +120,8 @@ impl Probes {
 struct Sockets {
     tunnel: UdpSocket,
     control: UdpSocket,
-    /// `None` if raw sockets are not allowed. Then no node is ever reported as silent.
+    /// The ICMP socket, or `None` if raw sockets are not permitted, in which case no node is reported as
+    /// silent.
     echoes: Option<EchoSocket>,
     addresses: (IpAddr, IpAddr),
 }
@@ -144,7 +145,7 @@ impl Prober {
         }
         self.port = config.probe_port;
         let members = overlay.state().and_then(|state| members(&state));
-        // A node with a loopback address is a cluster of its own, and has no tunnels.
+        // A node with a loopback address is a single-node cluster and has no tunnels.
         let members = members.filter(|(own, _)| !own.address.is_loopback());
         let Some((own, others)) = members else {
             *self = Self { port: self.port, ..Self::default() };
@@ -181,7 +182,7 @@ impl Prober {
             }
             Err(error) => {
                 if !self.complained {
-                    tracing::warn!(%error, port, "paths to other nodes can't be probed");
+                    tracing::warn!(%error, port, "failed to open sockets for probing other nodes");
                 }
                 self.complained = true;
             }
@@ -200,8 +201,7 @@ impl Prober {
             }
             for size in sizes {
                 let bytes = encode(&Packet::Tunnel { from: own.id.clone(), size }, size);
-                // If the packet cannot be sent, the other node does not hear it. That is what the probe finds
-                // out.
+                // A send failure shows up as a lost probe, which is the correct result.
                 let _ = sockets.tunnel.send_to(&bytes, (peer.gateway(MESH_POOL), self.port));
             }
             let heard = self.paths.heard(&peer.id, now);
@@ -245,7 +245,7 @@ impl Prober {
     }
 }
 
-/// Records a packet, if it comes from its sender's address.
+/// Records a packet if its source address matches the claimed sender.
 fn receive(paths: &mut Paths, packet: Packet, from_address: IpAddr, inside: bool) {
     let now = Instant::now();
     match packet {
@@ -266,14 +266,14 @@ fn open(addresses: (IpAddr, IpAddr), port: u16) -> io::Result<Sockets> {
         }
         bound => bound?,
     };
-    // The probes are never fragmented, whatever the kernel knows about the path.
+    // Never fragment probes, regardless of the cached path MTU.
     sockopt::set_ip_mtu_discover(&tunnel, Ipv4PathMtuDiscovery::PROBE)?;
     for socket in [&tunnel, &control] {
         socket.set_nonblocking(true)?;
     }
     let echoes = EchoSocket::open(IpFamily::from_address(addresses.1));
     if let Err(error) = &echoes {
-        tracing::info!(%error, "other nodes' kernels can't be asked for echoes; a dead node is noticed by its missing heartbeats alone");
+        tracing::info!(%error, "failed to open an ICMP socket; node failures are detected only by missed heartbeats");
     }
     Ok(Sockets { tunnel, control, echoes: echoes.ok(), addresses })
 }

@@ -1,9 +1,8 @@
-//! The resolver: a small process on each node that answers DNS for its containers, even while the daemon is
-//! not running.
+//! The embedded DNS resolver: a small per-node process that serves containers even while the daemon is down.
 //!
-//! The daemon starts it (`gantry resolver --dir DIR`) and finds it again, as [`gantry_helper`] describes. For
-//! each sandbox the resolver gets two sockets that were opened inside the sandbox's namespace (127.0.0.11, UDP and
-//! TCP), the sandbox's own names, and the servers to forward to. The names of cluster networks are shared by all
+//! The daemon starts it (`gantry resolver --dir DIR`) and reconnects to it as described in [`gantry_helper`].
+//! For each sandbox, the resolver receives UDP and TCP sockets bound to 127.0.0.11 in the sandbox's
+//! namespace, the sandbox's names, and its upstream servers. Cluster network zones are shared by all
 //! sandboxes.
 
 pub mod names;
@@ -20,21 +19,21 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Why the resolver could not start.
+/// An error that prevents the resolver from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The arguments are wrong.
+    /// The command-line arguments are invalid.
     #[error("usage: resolver --dir DIR")]
     Usage,
     /// The runtime could not be started.
-    #[error("start the runtime")]
+    #[error("failed to start the async runtime")]
     Runtime(#[source] std::io::Error),
-    /// The resolver cannot listen.
-    #[error("serve the daemon in {dir}")]
+    /// The control socket could not be opened.
+    #[error("failed to open the control socket in {dir}")]
     Serve {
-        /// The folder.
+        /// The directory for the control socket.
         dir: PathBuf,
-        /// Cause.
+        /// The underlying error.
         #[source]
         source: gantry_helper::Error,
     },
@@ -45,7 +44,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     match run(args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!(cause = crate::chain(&error), "the resolver ends");
+            tracing::error!(cause = crate::chain(&error), "failed to start the DNS resolver");
             ExitCode::FAILURE
         }
     }
@@ -59,7 +58,7 @@ fn run(args: impl Iterator<Item = OsString>) -> Result<(), StartError> {
     let serving =
         gantry_helper::serve(IDENTITY, &dir, server).map_err(|source| StartError::Serve { dir, source })?;
     let waiting = runtime.spawn_blocking(|| serving.until_unneeded());
-    // This fails only if the wait panics, and then the resolver ends, too.
+    // This only fails if the task panics, in which case the resolver should exit anyway.
     let _ = runtime.block_on(waiting);
     runtime.shutdown_timeout(Duration::from_millis(100));
     Ok(())

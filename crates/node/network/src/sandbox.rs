@@ -15,29 +15,30 @@ use std::path::PathBuf;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SandboxSpec {
-    /// The sandbox's id.
+    /// The sandbox ID.
     pub id: SandboxId,
     /// The container's name, for messages and the network's list of containers.
     pub name: String,
-    /// Host name.
+    /// The container's hostname. If empty, the short ID is used.
     pub hostname: String,
-    /// Domain name.
+    /// The container's domain name, or empty for none.
     pub domainname: String,
-    /// Its networks. Without any, the namespace has only a loopback link (network `none`).
+    /// The networks to connect to. If empty, the namespace only has a loopback interface, as with network
+    /// `none`.
     pub networks: Vec<Attachment>,
     /// Ports to publish.
     pub publish: Vec<PortSpec>,
     /// DNS settings of the container.
     pub dns: DnsSettings,
-    /// Additional lines of the hosts file. The address `host-gateway` means the host as seen from the
-    /// container.
+    /// Extra `/etc/hosts` entries, as name and address. The address `host-gateway` stands for the host as
+    /// seen from the container.
     pub extra_hosts: Vec<(String, String)>,
-    /// Kernel settings below `net.` for the namespace.
+    /// The `net.*` sysctls to set in the namespace.
     pub sysctls: BTreeMap<String, String>,
-    /// What its class says about the network.
+    /// Bandwidth settings from the container's QoS class.
     #[serde(skip_serializing_if = "has_no_class")]
     pub rates: NetworkQos,
-    /// The user namespace to which it belongs, if that is not the node's. The path counts only while it is created.
+    /// Path of the owning user namespace, or `None` for the node's. Only used during creation.
     #[serde(skip)]
     pub owner: Option<PathBuf>,
 }
@@ -50,42 +51,41 @@ fn has_no_class(rates: &NetworkQos) -> bool {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Attachment {
-    /// Name or id of the network.
+    /// Name or ID of the network.
     pub network: String,
-    /// Requested addresses, at most one in each family. For overlay networks these are required: the cluster
-    /// has assigned them.
+    /// Requested addresses, at most one per address family. Required for overlay networks, where the cluster
+    /// assigns them.
     #[serde(rename = "address", with = "one_or_many")]
     pub addresses: Vec<IpAddr>,
     /// Requested MAC address.
     pub mac: Option<String>,
-    /// DNS names besides the container's name and short id: those of `--network-alias`, and of services.
+    /// DNS names in addition to the container's name and short ID, from `--network-alias` and services.
     pub names: Vec<String>,
-    /// Names that only this container uses for others in the network: `--link db:database` is `database` →
-    /// `db`.
+    /// Link aliases visible only to this container. `--link db:database` maps `database` to `db`.
     pub links: BTreeMap<String, String>,
-    /// The network with the highest priority gives the default gateway.
+    /// Gateway priority. The network with the highest value provides the default route.
     pub priority: i64,
-    /// The last addresses of the container, or of its predecessor with the same name. It gets them again if
-    /// they are free, because others may have looked them up only once.
+    /// Addresses last used by this container or a previous one with the same name. They are reused if free,
+    /// because clients may have cached them.
     #[serde(with = "one_or_many")]
     pub last: Vec<IpAddr>,
-    /// Addresses of the network that others have a claim to.
+    /// Addresses on the network that are reserved for other containers.
     #[serde(skip)]
     pub kept: ReservedAddresses,
     /// Additional link-local addresses.
     pub link_local: Vec<IpAddr>,
-    /// Name of the interface inside the container; `None`: the next free one.
+    /// Interface name inside the container, or `None` for the next free name.
     pub interface: Option<String>,
-    /// Settings of the interface, as [`crate::options::endpoint`] reads them.
+    /// Interface sysctls, as parsed by [`crate::options::endpoint`].
     pub sysctls: Vec<(String, String)>,
-    /// The user's options, for a plug-in.
+    /// User-supplied driver options, passed to network plugins.
     #[serde(skip)]
     pub options: BTreeMap<String, String>,
 }
 
 impl Attachment {
-    /// What a sandbox remembers of it. The claims of others count only while its addresses are chosen, and there is one for each
-    /// container of the network.
+    /// Returns a copy for the sandbox record. `kept` is dropped because it is only needed for allocation and
+    /// grows with the number of containers.
     pub(crate) fn recorded(&self) -> Attachment {
         Attachment { kept: ReservedAddresses::default(), ..self.clone() }
     }
@@ -106,14 +106,14 @@ pub struct DnsSettings {
 /// A port to publish.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortSpec {
-    /// Host address, which also decides the family; `None`: the network's setting, usually all addresses of
-    /// both families.
+    /// The host IP, which also selects the address family. `None` uses the network's default, usually all
+    /// IPv4 and IPv6 addresses.
     pub host_ip: Option<IpAddr>,
-    /// Range of host ports from which a free one is taken; `(0, 0)` means any free port.
+    /// Inclusive range of host ports to choose from. `(0, 0)` means any free port.
     pub host_ports: (u16, u16),
     /// Port in the container.
     pub container_port: u16,
-    /// Protocol.
+    /// The transport protocol.
     pub protocol: Transport,
 }
 
@@ -126,18 +126,18 @@ pub struct BoundPort {
     pub host_port: u16,
     /// Port in the container.
     pub container_port: u16,
-    /// Protocol.
+    /// The transport protocol.
     pub protocol: Transport,
 }
 
 /// An existing sandbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sandbox {
-    /// The sandbox's id.
+    /// The sandbox ID.
     pub id: SandboxId,
-    /// File on which the namespace is mounted, for the OCI configuration.
+    /// Path of the bind-mounted network namespace, for the OCI runtime spec.
     pub netns: PathBuf,
-    /// Its endpoints, one for each network.
+    /// The sandbox's endpoints, one per network.
     pub endpoints: Vec<Endpoint>,
     /// Published ports.
     pub ports: Vec<BoundPort>,

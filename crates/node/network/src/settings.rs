@@ -1,4 +1,4 @@
-//! Parsing of the settings that all drivers share: subnets, gateways, MTU, flags and link names. Pure.
+//! Parses the settings common to all drivers: subnets, gateways, MTU, flags and link names. Performs no I/O.
 
 use crate::error::{NetworkError, Result};
 use crate::options;
@@ -6,17 +6,17 @@ use gantry_model::network::{IpamConfig, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
 use std::net::IpAddr;
 
-/// The addresses of a network in one family.
+/// A network's address layout for one address family.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Layout {
-    /// Subnet.
+    /// The network's subnet.
     pub subnet: Subnet,
-    /// Gateway, which is never given to a container. `None` if none is needed and none was requested. The
-    /// unspecified address means that packets need no gateway on this link.
+    /// The gateway address, which is never assigned to a container. `None` if no gateway is needed or
+    /// requested. The unspecified address selects an on-link default route.
     pub gateway: Option<IpAddr>,
     /// The part of the subnet from which addresses are assigned.
     pub range: Option<Subnet>,
-    /// Addresses that are not assigned.
+    /// Auxiliary addresses, which are never assigned to containers.
     pub reserved: Vec<IpAddr>,
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn address(text: &str) -> Result<IpAddr> {
     bare.parse().map_err(|_| invalid(format!("invalid IP address: {text}")))
 }
 
-/// The value of an option that is true or false.
+/// Parses a boolean driver option, returning `default` if it is unset or empty.
 pub(crate) fn flag(spec: &NetworkSpec, option: &str, default: bool) -> Result<bool> {
     match spec.options.get(option).map(String::as_str) {
         None | Some("") => Ok(default),
@@ -47,11 +47,11 @@ pub(crate) fn flag(spec: &NetworkSpec, option: &str, default: bool) -> Result<bo
     }
 }
 
-/// The MTU, if one is set.
+/// Parses the MTU option, if it is set.
 pub(crate) fn mtu(spec: &NetworkSpec) -> Result<Option<u32>> {
     let Some(text) = spec.options.get(options::MTU).filter(|text| !text.is_empty()) else { return Ok(None) };
     let number: u32 =
-        text.parse().map_err(|_| invalid(format!("invalid value of {}: {text:?}", options::MTU)))?;
+        text.parse().map_err(|_| invalid(format!("invalid value for {}: {text:?}", options::MTU)))?;
     if (68..=65535).contains(&number) {
         Ok(Some(number))
     } else {
@@ -59,7 +59,12 @@ pub(crate) fn mtu(spec: &NetworkSpec) -> Result<Option<u32>> {
     }
 }
 
-/// The requested subnet of a family, if there is one.
+/// Returns the spec's IPAM config for `family`, if any.
+///
+/// # Errors
+///
+/// Fails if a subnet is malformed, a config has addresses but no subnet, or `family` has more than one
+/// subnet.
 pub fn config_of(spec: &NetworkSpec, family: IpFamily) -> Result<Option<&IpamConfig>> {
     let mut found = None;
     for config in &spec.ipam.config {
@@ -79,7 +84,12 @@ pub fn config_of(spec: &NetworkSpec, family: IpFamily) -> Result<Option<&IpamCon
     Ok(found)
 }
 
-/// Reads the addresses of a completed specification.
+/// Parses an IPAM config. The gateway defaults to the first host address.
+///
+/// # Errors
+///
+/// Fails if a value is malformed, the subnet has fewer than two addresses, the range or an address is outside
+/// the subnet, or the gateway is the network or broadcast address.
 pub fn layout(config: &IpamConfig) -> Result<Layout> {
     let subnet = subnet(&config.subnet)?.network();
     if subnet.size() < 2 {
@@ -122,7 +132,7 @@ pub fn layout(config: &IpamConfig) -> Result<Layout> {
     Ok(Layout { subnet, gateway: Some(gateway), range, reserved })
 }
 
-/// The addresses of each family. `default` chooses the gateway if the specification names none.
+/// Parses the layout of each enabled address family. `default` supplies the gateway if the spec has none.
 pub(crate) fn layouts(
     spec: &NetworkSpec,
     default: impl Fn(&Layout) -> Option<IpAddr>,

@@ -1,16 +1,17 @@
-//! Promised and limited bandwidth (docs/classes.md).
+//! Bandwidth guarantees and limits (docs/classes.md).
 //!
-//! A **limit** is a token bucket at each end of a container's veth pair. It needs nothing of the node.
+//! A **limit** is a token bucket at each end of a container's veth pair, and needs no node configuration.
 //!
-//! A **promise** is a class of HTB at the node's link, whose rate the settings must name. Classifiers give each packet the number of its container:
+//! A **guarantee** is an HTB class on the node's link, whose capacity must be configured. Classifiers tag
+//! each packet with its container's index:
 //!
 //! ```text
 //! out:  container ─► veth: tag n ─► bridge, tunnel, NAT ─► link: HTB, class n
 //! in:   link: tag OUTSIDE ─► NAT, tunnel, bridge ─► veth: OUTSIDE becomes n ─► ifb: HTB, class n ─► container
 //! ```
 //!
-//! Arriving packets are shaped this late because only there it is known whose they are. TCP then slows their sender down. Packets between
-//! containers of one node meet neither HTB.
+//! Incoming packets are shaped at the veth because their container is not known any earlier. TCP congestion
+//! control then slows the sender. Traffic between containers on the same node bypasses both HTB qdiscs.
 
 use crate::config::LinkRate;
 use crate::error::{NetworkError, Result, kernel};
@@ -26,30 +27,31 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// The major number of our disciplines, and the priority of our classifiers.
+/// Major number of Gantry's qdiscs, also used as the priority of its classifiers.
 const QDISC_MAJOR: u16 = 0x3a7;
 const QDISC: Handle = Handle::new(QDISC_MAJOR, 0);
-/// The class of the whole link.
+/// The HTB class that covers the link's full capacity.
 const ROOT_CLASS: Handle = Handle::new(QDISC_MAJOR, 1);
-/// The class of packets with the index 0. The others follow.
+/// Minor number of the class for index 0. Other indexes follow consecutively.
 const FIRST_CLASS: u16 = 16;
-/// The indexes of the node's own packets, of those that have come from outside, and of those of containers without a class.
+/// Reserved indexes for the node's own traffic, incoming external traffic, and containers with no QoS class.
 const NODE_INDEX: u16 = 0;
 const EXTERNAL_INDEX: u16 = 1;
 const UNCLASSIFIED_INDEX: u16 = 2;
-/// The node and the containers without a class each have this part of the link for certain, so that heartbeats always pass.
+/// The node and unclassified containers are each guaranteed the link rate divided by this, so that heartbeats
+/// always get through.
 const RESERVED_SHARE_DIVISOR: u64 = 20;
 
-/// The shaping of the node's link.
+/// Traffic shaping state for the node's link.
 #[derive(Debug, Default)]
 pub(crate) struct Shaping(Mutex<Option<ShapingState>>);
 
 #[derive(Debug)]
 struct ShapingState {
     rate: u64,
-    /// The link for what leaves, and the ifb for what arrives.
+    /// Interface indexes of the link (egress) and the IFB device (ingress).
     links: [u32; 2],
-    /// The sandbox of each index.
+    /// The sandbox that owns each class index.
     indexes: BTreeMap<u16, SandboxId>,
 }
 
@@ -61,17 +63,17 @@ fn place(link: u32, parent: Handle) -> AttachPoint {
     AttachPoint { link, parent, priority: QDISC_MAJOR }
 }
 
-/// The bytes that pass in so many milliseconds, within bounds.
+/// Returns the bytes transferred in `millis` at `rate` bits per second, clamped between `least` and 256 MiB.
 fn bytes(rate: u64, millis: u64, least: u32) -> u32 {
     (rate / 8000 * millis).clamp(least.into(), 256 << 20) as u32
 }
 
 fn load(rule: Rule) -> Result<Classifier> {
     Classifier::load(rule)
-        .map_err(|error| NetworkError::Refused(format!("load a BPF program that sorts packets: {error}")))
+        .map_err(|error| NetworkError::Refused(format!("failed to load the BPF packet classifier: {error}")))
 }
 
-/// Sends requests. What is there already is no error.
+/// Sends a batch of traffic control requests, ignoring `EEXIST`.
 fn send(host: &Host, batch: Batch) -> Result<()> {
     host.route("traffic control", |socket| {
         first(socket.batch(batch)?.into_iter().filter(|error| !error.is_exists()).collect())
@@ -83,7 +85,7 @@ fn clsact(link: u32) -> Message {
 }
 
 impl ShapingState {
-    /// The requests that make a class in both directions.
+    /// Builds the requests that create an HTB class in both directions.
     fn add_class(&self, index: u16, rates: NetworkQos) -> Batch {
         let priority = match rates.priority {
             Priority::High => 1,
@@ -91,7 +93,7 @@ impl ShapingState {
             Priority::Low => 5,
         };
         let add = |(link, way): (u32, Bandwidth)| {
-            // HTB needs a rate, and with it no connection starves to death.
+            // HTB requires a nonzero rate, which also prevents starvation.
             let rate = way.promised.max(self.rate / 1000).max(8000).min(self.rate);
             let queue = Qdisc::Fifo(bytes(self.rate, 20, 256 << 10));
             [
@@ -102,7 +104,8 @@ impl ShapingState {
         self.links.into_iter().zip([rates.outward, rates.inward]).flat_map(add).collect()
     }
 
-    /// The index of a sandbox. One with a class gets its own at the first call.
+    /// Returns a sandbox's class index, allocating one on first use if it has a guarantee or a non-default
+    /// priority.
     fn index(&mut self, host: &Host, id: &SandboxId, rates: NetworkQos) -> Result<u16> {
         if (rates.inward.promised, rates.outward.promised, rates.priority) == (0, 0, Priority::Normal) {
             return Ok(UNCLASSIFIED_INDEX);
@@ -112,13 +115,14 @@ impl ShapingState {
         }
         let index =
             (UNCLASSIFIED_INDEX + 1..u16::MAX - FIRST_CLASS).find(|index| !self.indexes.contains_key(index));
-        let index = index
-            .ok_or_else(|| NetworkError::Refused("this node has no room for another class".to_owned()))?;
+        let index = index.ok_or_else(|| {
+            NetworkError::Refused("this node has reached its maximum number of traffic classes".to_owned())
+        })?;
         self.indexes.insert(index, id.clone());
         send(host, self.add_class(index, rates)).map(|()| index)
     }
 
-    /// Leads the packets of one veth pair to the class of its sandbox.
+    /// Attaches classifiers that direct a veth pair's traffic to its sandbox's class.
     fn lead(&mut self, host: &Host, id: &SandboxId, rates: NetworkQos, veth: u32) -> Result<()> {
         let index = self.index(host, id, rates)?;
         let (tag, divert) = (
@@ -141,7 +145,8 @@ impl Shaping {
         self.0.lock()
     }
 
-    /// Makes the kernel match the settings, whatever an earlier daemon has left. After an error nothing is promised.
+    /// Rebuilds traffic shaping from the configuration, replacing anything left by a previous daemon. On
+    /// error, guarantees stay disabled.
     pub fn open(
         &self,
         host: &Host,
@@ -152,23 +157,23 @@ impl Shaping {
         self.take_down(host, sandboxes)?;
         let Some(wanted) = wanted else { return Ok(()) };
         let link = match &wanted.link {
-            Some(name) => {
-                host.link(name)?.ok_or_else(|| NetworkError::Invalid(format!("there is no link {name}")))?
-            }
+            Some(name) => host
+                .link(name)?
+                .ok_or_else(|| NetworkError::Invalid(format!("link {name} does not exist")))?,
             None => host.uplink(address)?.ok_or_else(|| {
-                NetworkError::Invalid("this node has no default route: name the link".to_owned())
+                NetworkError::Invalid("this node has no default route: specify the link name".to_owned())
             })?,
         };
         let built = build(host, &link, wanted.rate, sandboxes);
-        // The first error says more than a second one.
+        // Report the original error rather than a cleanup failure.
         *self.lock() = Some(built.inspect_err(|_| drop(self.take_down(host, sandboxes)))?);
         Ok(())
     }
 
-    /// Removes the shaping of the link. Limits stay.
+    /// Removes shaping from the node's link. Per-container limits are kept.
     pub fn take_down(&self, host: &Host, sandboxes: &[SandboxRecord]) -> Result<()> {
         *self.lock() = None;
-        // The ifb is made first and goes last. Its alias names the link.
+        // The IFB device is created first and deleted last. Its alias records the shaped link's name.
         let Some(ifb) = host.link(&ifb_name(host))? else { return Ok(()) };
         host.route("traffic control", |socket| {
             let links = socket.links()?;
@@ -182,18 +187,18 @@ impl Shaping {
             let of_link = of_link.flat_map(|link| {
                 [place(link.index, Handle::INGRESS).delete(), qdisc::delete(link.index, Handle::ROOT, QDISC)]
             });
-            // The kernel refuses only what is not there, or is not ours.
+            // Individual deletions only fail for objects that are missing or not owned by Gantry.
             socket.batch(of_veths.chain(of_link).collect())?;
             socket.delete_links(std::slice::from_ref(&ifb.name))
         })
     }
 
-    /// So many bits a second can be promised in each direction.
+    /// Returns the bandwidth that can be guaranteed in each direction, in bits per second.
     pub fn reservable(&self) -> Option<u64> {
         self.lock().as_ref().map(|shared| shared.rate - shared.rate / RESERVED_SHARE_DIVISOR * 2)
     }
 
-    /// Shapes a new endpoint. `inside` is a socket of its sandbox.
+    /// Applies limits and guarantees to a new endpoint. `inside` must be a socket in the sandbox's namespace.
     pub fn plug(
         &self,
         host: &Host,
@@ -212,7 +217,8 @@ impl Shaping {
         else {
             let network = &endpoint.endpoint.network_name;
             let reason = format!(
-                "the rates of a class can't be kept in network {network}: that needs a bridge or an overlay network"
+                "cannot apply QoS class bandwidth settings on network {network}: a bridge or an overlay \
+                 network is required"
             );
             return if has_numbers { Err(NetworkError::Refused(reason)) } else { Ok(()) };
         };
@@ -225,12 +231,13 @@ impl Shaping {
         limit(veth.index, rates.inward).map_or(Ok(()), |request| send(host, vec![request]))?;
         limit(veth.parent, rates.outward)
             .map_or(Ok(()), |request| inside.request(request))
-            .map_err(kernel("of a sandbox"))?;
+            .map_err(kernel("sandbox"))?;
         match &mut *shared {
             Some(shared) => shared.lead(host, id, rates, veth.index),
             None if rates.inward.promised + rates.outward.promised == 0 => Ok(()),
             None => Err(NetworkError::Refused(
-                "this node can't promise a rate: its daemon has no --network-rate".to_owned(),
+                "this node cannot guarantee bandwidth: its daemon was started without --network-rate"
+                    .to_owned(),
             )),
         }
     }
@@ -259,7 +266,7 @@ fn build(host: &Host, link: &Link, rate: u64, sandboxes: &[SandboxRecord]) -> Re
         let ifb = socket.link(&name)?.map_or(0, |ifb| ifb.index);
         socket
             .request(change(ifb, Change { up: Some(true), alias: Some(&link.name), ..Change::default() }))?;
-        // This fails if the administrator has given the link a discipline.
+        // This fails if the administrator has already configured a root qdisc on the link.
         [link.index, ifb]
             .into_iter()
             .try_for_each(|link| socket.request(htb.add(link, Handle::ROOT, QDISC)))

@@ -1,5 +1,4 @@
-//! The files of the network layer: networks (which survive a restart of the machine) and sandboxes (which do
-//! not).
+//! On-disk records of networks, which persist across reboots, and sandboxes, which do not.
 
 mod overlay;
 
@@ -17,8 +16,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// Version of the files. A newer one is refused instead of misread. In version 1 an endpoint had only one
-/// address.
+/// The file format version. Newer versions are rejected. In version 1, an endpoint had only one address.
 const VERSION: u32 = 2;
 
 #[derive(Serialize, Deserialize)]
@@ -36,9 +34,9 @@ struct NetworksFile {
 /// The record of a sandbox while its container runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SandboxRecord {
-    /// The request.
+    /// The requested configuration.
     pub spec: SandboxSpec,
-    /// Its endpoints.
+    /// The sandbox's endpoints, one per network.
     pub endpoints: Vec<EndpointRecord>,
     /// Published ports.
     pub ports: Vec<PortRecord>,
@@ -47,15 +45,15 @@ pub struct SandboxRecord {
 /// An endpoint with data that only this crate needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointRecord {
-    /// The endpoint.
+    /// The publicly visible endpoint data.
     pub endpoint: Endpoint,
-    /// The node's end of the veth pair; empty for macvlan.
+    /// Name of the host end of the veth pair. Empty if the endpoint has no veth, as with macvlan.
     pub link: String,
-    /// The name that a plug-in's link had on the node, and gets back.
+    /// The original name of a plugin's link, restored when it is moved back to the node. Empty for built-in
+    /// drivers.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub lent: String,
-    /// Whether it is being removed. This is set only in the file, for the case that the process is killed
-    /// during the removal.
+    /// Whether a disconnect is in progress. Only set on disk, for crash recovery.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leaving: bool,
 }
@@ -63,13 +61,13 @@ pub struct EndpointRecord {
 /// One published port with the container's address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortRecord {
-    /// The port.
+    /// The host port binding.
     pub bound: BoundPort,
     /// Address of the container.
     pub target: std::net::IpAddr,
 }
 
-/// The folders of the network layer.
+/// File storage for network and sandbox records.
 #[derive(Debug)]
 pub struct Store {
     state_dir: PathBuf,
@@ -79,17 +77,25 @@ pub struct Store {
 }
 
 impl Store {
-    /// Makes the folders.
+    /// Opens the store, creating its directories if necessary.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a directory cannot be created.
     pub fn open(state_dir: &Path, run_dir: &Path) -> Result<Self> {
         let overlay = SavedOverlay::new(state_dir);
         let store = Self { state_dir: state_dir.to_owned(), run_dir: run_dir.to_owned(), overlay };
         for dir in [state_dir, run_dir, &store.netns_dir(), &store.sandbox_dir()] {
-            fs::create_dir_all(dir).map_err(file("create folder", dir))?;
+            fs::create_dir_all(dir).map_err(file("create directory", dir))?;
         }
         Ok(store)
     }
 
-    /// Removes all files.
+    /// Removes the store's files and runtime subdirectories.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file or directory cannot be removed, for example because sandboxes remain.
     pub fn remove(&self) -> Result<()> {
         remove(&self.state_dir.join("networks.json"))?;
         self.overlay.forget()?;
@@ -99,7 +105,7 @@ impl Store {
         for dir in [self.netns_dir(), self.sandbox_dir()] {
             match fs::remove_dir(&dir) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(file("remove folder", &dir)(error));
+                    return Err(file("remove directory", &dir)(error));
                 }
                 _ => {}
             }
@@ -115,29 +121,46 @@ impl Store {
         self.run_dir.join("sandboxes")
     }
 
-    /// The file on which a sandbox's namespace is mounted.
+    /// Returns the path where a sandbox's namespace is bind-mounted.
     pub fn netns(&self, id: &SandboxId) -> PathBuf {
         self.netns_dir().join(id.as_str())
     }
 
-    /// The files in the directory of namespaces.
+    /// Lists the files in the namespace directory.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be read.
     pub fn netns_files(&self) -> Result<Vec<PathBuf>> {
         let dir = self.netns_dir();
         Ok(names(&dir)?.into_iter().map(|name| dir.join(name)).collect())
     }
 
-    /// The networks; `None` before the first start.
+    /// Loads the saved networks. The list is empty on the first start.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is unreadable, corrupt or in a newer format.
     pub fn networks(&self) -> Result<Vec<Network>> {
         let read: Option<NetworksFile> = read(&self.state_dir.join("networks.json"))?;
         Ok(read.map_or_else(Vec::new, |file| file.networks))
     }
 
     /// Saves the networks durably.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be written or synced.
     pub fn keep_networks(&self, networks: Vec<Network>) -> Result<()> {
         write(&self.state_dir.join("networks.json"), NetworksFile { networks }, Durability::Disk)
     }
 
-    /// All sandboxes.
+    /// Loads all sandbox records and removes leftover temporary files.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be read or cleaned up, or a record is unreadable, corrupt or in a newer
+    /// format.
     pub fn sandboxes(&self) -> Result<Vec<SandboxRecord>> {
         let mut records = Vec::new();
         for name in names(&self.sandbox_dir())? {
@@ -145,30 +168,38 @@ impl Store {
             if name.ends_with(".json") {
                 records.extend(read(&path)?);
             } else {
-                // This is a temporary file of a killed writer.
+                // A temporary file left by a crash.
                 remove(&path)?;
             }
         }
         Ok(records)
     }
 
-    /// Saves a sandbox. Its namespace does not survive a restart of the machine, so the file need not reach
-    /// the disk.
+    /// Saves a sandbox record. The file is not synced, because the namespace does not survive a reboot
+    /// either.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be written.
     pub fn keep_sandbox(&self, record: &SandboxRecord) -> Result<()> {
         let path = self.sandbox_dir().join(format!("{}.json", record.spec.id));
         write(&path, record.clone(), Durability::Process)
     }
 
     /// Deletes the record of a sandbox.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file exists but cannot be removed.
     pub fn forget_sandbox(&self, id: &SandboxId) -> Result<()> {
         remove(&self.sandbox_dir().join(format!("{id}.json")))
     }
 }
 
-/// What a written file must survive.
+/// The type of failure that a write must survive.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Durability {
-    /// The death of this process.
+    /// A process crash.
     Process,
     /// A power failure.
     Disk,
@@ -180,8 +211,8 @@ fn file(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Netwo
 
 fn names(dir: &Path) -> Result<Vec<String>> {
     let mut names = Vec::new();
-    for entry in fs::read_dir(dir).map_err(file("read folder", dir))? {
-        let entry = entry.map_err(file("read folder", dir))?;
+    for entry in fs::read_dir(dir).map_err(file("read directory", dir))? {
+        let entry = entry.map_err(file("read directory", dir))?;
         names.push(entry.file_name().to_string_lossy().into_owned());
     }
     Ok(names)
@@ -215,7 +246,7 @@ fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     serde_json::from_value(content).map(Some).map_err(format)
 }
 
-/// Turns the single address of each endpoint of a sandbox into a list.
+/// Migrates a version 1 sandbox record by converting each endpoint's address to a list.
 fn list_addresses(sandbox: &mut Value) {
     let endpoints = sandbox.get_mut("endpoints").and_then(Value::as_array_mut);
     for endpoint in endpoints.into_iter().flatten().filter_map(|e| e.get_mut("endpoint")?.as_object_mut()) {
@@ -230,7 +261,7 @@ fn list_addresses(sandbox: &mut Value) {
 fn write<T: Serialize>(path: &Path, content: T, durability: Durability) -> Result<()> {
     let format = |error| NetworkError::Format { path: path.to_owned(), source: FormatError::Damaged(error) };
     let bytes = serde_json::to_vec(&Versioned { version: VERSION, content }).map_err(format)?;
-    // A daemon must start on a full disk, too, because somebody has to remove something.
+    // Skip unchanged writes so that the daemon can start on a full disk, letting the user free up space.
     if durability == Durability::Disk && fs::read(path).is_ok_and(|known| known == bytes) {
         return Ok(());
     }

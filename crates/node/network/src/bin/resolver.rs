@@ -1,4 +1,4 @@
-//! The resolver as its own executable, for the tests of this crate. The product starts it as
+//! A standalone resolver executable for this crate's tests. In production, the resolver runs as
 //! `gantry resolver`.
 
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! The driver `bridge`: containers are on a bridge of this node.
+//! The `bridge` driver, which attaches containers to a Linux bridge on this node.
 
 use super::{LinkDefaults, LocalNetwork, NetworkDriver, Wiring};
 use crate::error::{NetworkError, Result};
@@ -40,9 +40,9 @@ struct Bridge {
     link: String,
     layouts: Vec<Layout>,
     mtu: Option<u32>,
-    /// Whether containers may talk to each other.
+    /// Whether inter-container communication is allowed.
     icc: bool,
-    /// Whether the node masquerades outgoing traffic (replaces the source address with its own).
+    /// Whether outgoing traffic is masqueraded.
     masquerade: bool,
     sources: Vec<IpAddr>,
     host_ip: IpAddr,
@@ -68,7 +68,7 @@ impl Bridge {
     }
 }
 
-/// The addresses that the options name as the source of outgoing traffic.
+/// Parses the SNAT source addresses from the driver options.
 fn sources(spec: &NetworkSpec) -> Result<Vec<IpAddr>> {
     let read = |(option, family)| {
         let text = spec.options.get(option).filter(|text| !text.is_empty())?;
@@ -76,7 +76,7 @@ fn sources(spec: &NetworkSpec) -> Result<Vec<IpAddr>> {
             |ip: &IpAddr| IpFamily::from_address(*ip) == family && !ip.is_unspecified() && !ip.is_multicast();
         let refusal = || {
             NetworkError::Invalid(format!(
-                "invalid value of {option}: {text:?} is no {family} address of a host"
+                "invalid value for {option}: {text:?} is not a valid {family} host address"
             ))
         };
         Some(text.parse().ok().filter(fits).ok_or_else(refusal))
@@ -107,8 +107,8 @@ impl LocalNetwork for Bridge {
     }
 
     fn wiring(&self, publishes: bool) -> Result<Wiring> {
-        // If bridged packets pass the packet filter (br_netfilter), a container's request to its own
-        // published port is translated inside the bridge, and must leave through the port where it came in.
+        // With br_netfilter, a container's request to its own published port is translated inside the bridge
+        // and must leave through the port it arrived on, which requires hairpin mode.
         let port = Port { isolated: !self.icc, hairpin: publishes };
         Ok(Wiring::Veth { bridge: self.link.clone(), mtu: self.mtu, port })
     }

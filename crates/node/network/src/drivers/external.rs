@@ -1,4 +1,4 @@
-//! Each driver that is not built in: a plug-in makes the links (`crate::plugin`).
+//! The driver for plugin networks, whose interfaces are created by the plugin (`crate::plugin`).
 
 use super::{LocalNetwork, NetworkDriver, Wiring};
 use crate::error::Result;

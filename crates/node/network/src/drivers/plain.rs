@@ -1,16 +1,16 @@
-//! Networks without addresses: `host`, `none`, and templates for other networks.
+//! Networks without addresses: `host`, `none` and configuration-only networks.
 
 use super::{LocalNetwork, NetworkDriver, Wiring};
 use crate::error::{NetworkError, Result};
 use gantry_model::network::NetworkSpec;
 use std::sync::Arc;
 
-/// Networks of which there is one for the whole node.
+/// A predefined network that exists once per node.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum SpecialNetwork {
     /// Containers use the node's own namespace.
     Host,
-    /// Containers have no connection.
+    /// Containers have no network connectivity.
     Null,
 }
 
@@ -33,13 +33,13 @@ impl LocalNetwork for SpecialNetwork {
         match self {
             Self::Null => Ok(Wiring::Nothing),
             Self::Host => Err(NetworkError::Refused(
-                "container cannot be connected to host network by a sandbox of its own".into(),
+                "container cannot be connected to host network: it has its own network sandbox".into(),
             )),
         }
     }
 }
 
-/// No container joins it. It is only a template for other networks.
+/// A configuration-only network, which is a template for other networks and cannot be joined.
 #[derive(Debug)]
 pub(super) struct Template {
     pub name: String,
@@ -48,6 +48,6 @@ pub(super) struct Template {
 impl LocalNetwork for Template {
     fn wiring(&self, _publishes: bool) -> Result<Wiring> {
         let name = &self.name;
-        Err(NetworkError::Refused(format!("network {name} is configuration-only and can't be joined")))
+        Err(NetworkError::Refused(format!("network {name} is configuration-only and cannot be joined")))
     }
 }

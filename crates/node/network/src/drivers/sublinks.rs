@@ -1,4 +1,4 @@
-//! The drivers `macvlan` and `ipvlan`: containers have their own links on top of a link of this node.
+//! The `macvlan` and `ipvlan` drivers, which give each container a subinterface of a node interface.
 
 use super::{LinkDefaults, LocalNetwork, NetworkDriver, Wiring};
 use crate::error::{NetworkError, Result};
@@ -9,10 +9,10 @@ use gantry_model::network::NetworkSpec;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// `IPVLAN_MODE_L2`. The other modes route, and need no gateway.
+/// `IPVLAN_MODE_L2`. The other modes are routed and need no gateway.
 const IPVLAN_L2: u16 = 0;
 
-/// Each container has its own MAC address.
+/// The `macvlan` driver. Each container has its own MAC address.
 pub(super) struct Macvlan;
 
 impl NetworkDriver for Macvlan {
@@ -37,7 +37,7 @@ impl NetworkDriver for Macvlan {
     }
 }
 
-/// All containers have the MAC address of the node's link.
+/// The `ipvlan` driver. Containers share the parent interface's MAC address.
 pub(super) struct Ipvlan;
 
 impl Ipvlan {
@@ -71,7 +71,7 @@ impl NetworkDriver for Ipvlan {
     }
 }
 
-/// The value of an option that is one of a few words. The first is the default.
+/// Parses an option with a fixed set of values. The first value is the default.
 fn choice<T: Copy>(spec: &NetworkSpec, option: &str, what: &str, words: &[(&str, T)]) -> Result<T> {
     let given = spec.options.get(option).map_or("", String::as_str);
     let found = words.iter().find(|(word, _)| given.is_empty() || *word == given);
@@ -80,7 +80,7 @@ fn choice<T: Copy>(spec: &NetworkSpec, option: &str, what: &str, words: &[(&str,
         .ok_or_else(|| NetworkError::Invalid(format!("requested {what} '{given}' is not valid")))
 }
 
-/// The link of the node that a macvlan or ipvlan network names as its parent.
+/// Returns the parent interface specified by a macvlan or ipvlan network, if any.
 pub fn parent_of(spec: &NetworkSpec) -> Option<&str> {
     let is_sublink = matches!(spec.driver.as_str(), "macvlan" | "ipvlan") && has_parent(spec);
     spec.options.get("parent").filter(|_| is_sublink).map(String::as_str)
@@ -98,10 +98,10 @@ fn leads_outside(spec: &NetworkSpec) -> bool {
 #[derive(Debug)]
 struct Sublinks {
     kind: Sublink,
-    /// The link of this node below those of the containers.
+    /// Name of the parent interface on the node.
     parent: String,
-    /// Whether the user named no parent. Then the parent is created with the network, and has no connection
-    /// to the outside.
+    /// Whether the parent is created with the network because none was specified. Such a parent has no
+    /// external connectivity.
     own_parent: bool,
     layouts: Vec<Layout>,
     mtu: Option<u32>,
@@ -109,7 +109,7 @@ struct Sublinks {
 }
 
 impl Sublinks {
-    /// `gateway` chooses one for addresses whose configuration names none.
+    /// Parses a spec. `gateway` supplies the gateway for subnets that do not configure one.
     fn read(
         spec: &NetworkSpec,
         default_link: &str,

@@ -1,4 +1,4 @@
-//! The forwarder's own process: it copies connections and datagrams.
+//! The forwarder process, which relays TCP connections and UDP datagrams.
 
 use super::{Forward, IDENTITY, RemoteError, Reply, Request};
 use gantry_helper::Service;
@@ -18,19 +18,18 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
-/// The most senders of datagrams at one port. A new one takes the place of the one that has been silent longest.
+/// Maximum number of UDP senders per port. A new sender evicts the least recently active one.
 const MAX_UDP_SENDERS: usize = 1024;
-/// A sender is forgotten when the container has not answered for so long.
+/// Time without a reply from the container after which a sender is dropped.
 const UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
-/// The longest datagram.
 const MAX_DATAGRAM_LEN: usize = 65_535;
 
-/// Why a port can't be added.
+/// An error from adding a port.
 #[derive(Debug, thiserror::Error)]
 enum AddError {
-    #[error("no socket came with the port")]
+    #[error("no socket was attached to the request")]
     NoSocket,
-    #[error("serve {address}")]
+    #[error("failed to listen on {address}")]
     Serve { address: SocketAddr, source: io::Error },
 }
 
@@ -75,7 +74,8 @@ impl Service for Relay {
                 let wanted: BTreeSet<Forward> = wanted.into_iter().collect();
                 for (_, task) in ports.extract_if(.., |forward, _| !wanted.contains(forward)) {
                     task.abort();
-                    // The port must be free when the daemon gets the answer. The outcome is the abort.
+                    // Wait for the task so that the port is free when the daemon gets the reply. The result
+                    // is just the cancellation error.
                     let _ = self.runtime.block_on(task);
                 }
                 Ok(wanted.into_iter().filter(|forward| !ports.contains_key(forward)).collect())
@@ -104,26 +104,26 @@ impl Relay {
             datagram::enable_pktinfo(socket.as_fd())?;
             return Ok(tokio::spawn(datagrams(UdpSocket::from_std(socket.into())?, forward.to)));
         }
-        // The kernel shortens this to its limit.
+        // The kernel caps the backlog at its own limit.
         rustix::net::listen(&socket, i32::MAX)?;
         Ok(tokio::spawn(connections(TcpListener::from_std(socket.into())?, forward.to)))
     }
 }
 
 async fn connections(listener: TcpListener, to: SocketAddr) {
-    // They end with the port.
+    // Dropping the set closes the connections when the port is removed.
     let mut open = JoinSet::new();
     loop {
         match listener.accept().await {
             Ok((client, _)) => drop(open.spawn(copy(client, to))),
-            // There are no descriptors until other connections end.
+            // Out of file descriptors. Back off until other connections close.
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
         while open.try_join_next().is_some() {}
     }
 }
 
-/// After an error, the client sees its connection end.
+/// Relays a connection to `to`. On error, the client's connection is closed.
 async fn copy(mut client: TcpStream, to: SocketAddr) -> io::Result<()> {
     let mut server = TcpStream::connect(to).await?;
     client.set_nodelay(true)?;
@@ -132,10 +132,11 @@ async fn copy(mut client: TcpStream, to: SocketAddr) -> io::Result<()> {
     tokio::io::copy_bidirectional_with_sizes(&mut client, &mut server, 32 << 10, 32 << 10).await.map(drop)
 }
 
-/// Who has sent a datagram, and to which address of the host. It takes answers only from there.
+/// A datagram's sender and the host address it was sent to. The sender only accepts replies from that
+/// address.
 type FlowKey = (SocketAddr, Option<IpAddr>);
 
-/// A sender's socket inside, by which the answers find their way back.
+/// A UDP flow, with a dedicated socket in the namespace that maps replies back to the sender.
 struct Sender {
     inside: Arc<UdpSocket>,
     answering: AbortHandle,
@@ -167,13 +168,14 @@ async fn datagrams(port: UdpSocket, to: SocketAddr) {
         }
         if let Some(sender) = senders.get_mut(&way) {
             sender.heard = Instant::now();
-            // Datagrams may be lost.
+            // UDP delivery is best effort.
             let _ = sender.inside.send(&buffer[..length]).await;
         }
     }
 }
 
-/// Clients of DNS take a new port for each question, so old senders must not keep new ones out.
+/// Frees a slot for a new sender. DNS clients use a new port for each query, so stale senders must not block
+/// new ones.
 fn evict_senders(senders: &mut HashMap<FlowKey, Sender>) {
     senders.retain(|_, sender| !sender.answering.is_finished());
     if senders.len() >= MAX_UDP_SENDERS
@@ -189,14 +191,15 @@ async fn connected(to: SocketAddr) -> io::Result<UdpSocket> {
     socket.connect(to).await.map(|()| socket)
 }
 
-/// It does not keep the port open.
+/// Relays replies to a sender. `port` is a weak reference so that this task does not keep the port open.
 async fn answers(inside: Arc<UdpSocket>, port: Weak<UdpSocket>, (sender, asked): FlowKey) {
-    // The buffer is on the stack, and only while there is an answer.
+    // Use a stack buffer so that idle flows do not hold one.
     let pass = || {
         let mut buffer = [0; MAX_DATAGRAM_LEN];
         let (length, _) = rustix::net::recv(&*inside, &mut buffer, rustix::net::RecvFlags::DONTWAIT)?;
         let port = port.upgrade().ok_or(io::ErrorKind::NotConnected)?;
-        // Datagrams may be lost. No answer can come from an address for broadcasts, so then the kernel chooses one.
+        // UDP delivery is best effort. A broadcast address cannot be a source, so fall back to letting the
+        // kernel choose one.
         let send = |from| datagram::send_from(port.as_fd(), &buffer[..length], from, sender);
         let _ = send(asked).or_else(|_| send(None));
         Ok(())

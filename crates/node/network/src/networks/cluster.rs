@@ -1,4 +1,5 @@
-//! Applies the cluster state ([`crate::overlay`]) to this node's links, firewall table, ports, sandboxes and names.
+//! Applies the cluster state ([`crate::overlay`]) to this node's links, firewall table, ports, sandboxes and
+//! names.
 
 use super::Networks;
 use crate::error::Result;
@@ -15,12 +16,12 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// A change assumes that the links are as they were left. But someone else may have changed them, so they are
-/// checked within this time after it.
+/// Maximum delay between an incremental update and a full check of the links, which may have been modified
+/// externally.
 const LINK_RECHECK_DELAY: Duration = Duration::from_secs(5);
 
-/// Starts the thread that checks the links after changes, so that no change waits for that. It ends with the last user of the
-/// network layer.
+/// Starts a thread that verifies the links after updates, so that updates do not wait for the check. It exits
+/// when `Networks` is dropped.
 pub(super) fn watch(networks: Weak<Networks>) {
     std::thread::spawn(move || {
         while let Some(networks) = networks.upgrade() {
@@ -28,7 +29,7 @@ pub(super) fn watch(networks: Weak<Networks>) {
                 && let Err(error) = networks.check_overlay()
             {
                 let cause = crate::chain(&error);
-                tracing::warn!(cause, "cluster networks are not whole; trying again");
+                tracing::warn!(cause, "failed to reconcile cluster networks; retrying");
             }
             drop(networks);
             std::thread::sleep(LINK_RECHECK_DELAY);
@@ -36,7 +37,7 @@ pub(super) fn watch(networks: Weak<Networks>) {
     });
 }
 
-/// A worker's description of an overlay network. Only managers know the rest.
+/// Describes an overlay network from the fields known to a worker. Only managers have the full spec.
 fn described(network: &OverlayNetwork) -> Network {
     let config = |subnet: &Subnet| {
         let gateway = network.gateways.iter().find(|gateway| subnet.contains(**gateway));
@@ -61,41 +62,54 @@ fn described(network: &OverlayNetwork) -> Network {
 }
 
 impl Networks {
-    /// The cluster's networks that containers of this node use, as far as a worker knows them.
+    /// Lists the overlay networks used by containers on this node, with only the fields known to a worker.
     pub fn overlays(&self) -> Vec<Network> {
         let Some(state) = self.overlay.state() else { return Vec::new() };
         let is_used = |network: &&Shared<OverlayNetwork>| !self.members(&network.id).is_empty();
         state.networks.iter().filter(is_used).map(|network| described(network)).collect()
     }
 
-    /// Makes this node match the cluster's state: tunnels, services, names, mesh. May be repeated. The state
-    /// is kept on disk, and applied again after a restart even without a manager.
+    /// Reconciles this node's tunnels, services, DNS names and routing mesh with the cluster state. The call
+    /// is idempotent. The state is persisted and reapplied after a restart, even if no manager is reachable.
+    ///
+    /// # Errors
+    ///
+    /// Fails under the same conditions as [`Networks::follow_overlay`].
     pub fn apply_overlay(&self, state: OverlayState) -> Result<()> {
         self.learn_overlay(state);
         self.follow_overlay()
     }
 
-    /// Stores the cluster's state. From now on, new containers are created for it.
-    /// [`Networks::follow_overlay`] does the rest.
+    /// Records the cluster state, which takes effect immediately for new containers.
+    /// [`Networks::follow_overlay`] applies it to existing resources.
     pub fn learn_overlay(&self, state: OverlayState) {
         self.overlay.learn(Some(state));
     }
 
-    /// Makes this node match the last state that was stored.
+    /// Reconciles this node with the most recently recorded cluster state.
+    ///
+    /// # Errors
+    ///
+    /// Fails if links, nftables rules or forwarded ports cannot be updated, or the state cannot be persisted.
     pub fn follow_overlay(&self) -> Result<()> {
         let mut followed = self.overlay.followed();
         let Some(state) = self.overlay.state() else { return Ok(()) };
-        // After a failure the present state is unknown, so everything is derived again.
+        // After a failure the applied state is unknown, so clear it to force a full reconciliation.
         let old = followed.take();
         self.apply_known(old.as_deref(), Some(&state))?;
-        // This comes last. If the node dies before, it gets the state again; and the other nodes wait for
-        // this one.
+        // Persist last, because other nodes are waiting for this one. After a crash, the state is simply sent
+        // again.
         self.store.overlay.keep(&state)?;
         *followed = Some(state);
         Ok(())
     }
 
-    /// Leaves the cluster: removes all its networks, names and ports from this node.
+    /// Removes all cluster networks, DNS names and mesh ports when this node leaves the cluster.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the saved state cannot be deleted, or links, nftables rules or forwarded ports cannot be
+    /// updated.
     pub fn leave_overlay(&self) -> Result<()> {
         let mut followed = self.overlay.followed();
         self.store.overlay.forget()?;
@@ -103,7 +117,7 @@ impl Networks {
         self.apply_known(followed.take().as_deref(), None)
     }
 
-    /// Takes the cluster's networks out of the kernel. The saved state stays for the next start.
+    /// Removes the cluster networks from the kernel, but keeps the saved state for the next start.
     pub(crate) fn withdraw_overlay(&self) -> Result<()> {
         let mut followed = self.overlay.followed();
         self.overlay.learn(None);
@@ -117,7 +131,7 @@ impl Networks {
         self.hold_ingress_ports(state)?;
         let updated = self.update_sandboxes(&self.sandboxes());
         self.dns.set_cluster(state.map_or(&[], |state| &state.networks));
-        // The table may have been written from a newer state than `state`, and lead to tasks that only that one has.
+        // The table may reflect a newer state than `state`, with tasks whose connections must not be deleted.
         if let Some(newest) = self.overlay.state() {
             mesh::forget_stale(&self.host, old, &newest);
         }
@@ -136,13 +150,17 @@ impl Networks {
         self.forward_ports()
     }
 
-    /// Fails if a container or a process of this node already answers at a port that is to join the routing mesh.
+    /// Checks that a port is available for the routing mesh.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a container or another process on this node is already using the port.
     pub fn check_mesh_port(&self, protocol: Transport, port: u16, host_ip: Option<IpAddr>) -> Result<()> {
         let inner = self.lock();
         self.outside(|| inner.ports.check_ingress(protocol, port, host_ip))?
     }
 
-    /// The ports of the routing mesh at which this node answers for a container with one of these addresses.
+    /// Returns the routing mesh ports served by the local container that has one of `addresses`.
     pub fn mesh_ports(&self, addresses: &[IpAddr]) -> Vec<IngressPort> {
         let Some(state) = self.overlay.state() else { return Vec::new() };
         let leads_there = |task: &IngressTask| {
@@ -152,14 +170,18 @@ impl Networks {
         ports.filter(|port| port.tasks.iter().chain(&port.leaving).any(leads_there)).cloned().collect()
     }
 
-    /// Is called before a task with these addresses is stopped. Until then it takes what other nodes still send
-    /// to it through the mesh. From now on that is passed on.
+    /// Stops routing mesh traffic to the draining task with these addresses. Call this just before stopping
+    /// the task. Connections that other nodes still send here are then forwarded to other tasks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the nftables table cannot be updated.
     pub fn close_in_mesh(&self, addresses: &[IpAddr]) -> Result<()> {
         if !self.overlay.close(addresses) {
             return Ok(());
         }
         self.follow_table()?;
-        // Datagrams stay with their target until it is forgotten.
+        // UDP flows stick to their target until their conntrack entry is deleted.
         let has_datagrams = |state: &Arc<OverlayState>| {
             state
                 .ingress
@@ -178,19 +200,19 @@ impl Networks {
         self.overlay.check(&self.host, || self.used_networks())
     }
 
-    /// The ids of the networks that have a sandbox on this node.
+    /// Returns the IDs of the networks that have a sandbox on this node.
     fn used_networks(&self) -> BTreeSet<NetworkId> {
         let inner = self.lock();
         let endpoints = inner.sandboxes.values().flat_map(|r| &r.endpoints);
         endpoints.map(|e| e.endpoint.network_id.clone()).collect()
     }
 
-    /// Makes a sandbox's table match the services of its present networks.
+    /// Reconciles a sandbox's nftables table with the services on its networks.
     pub(crate) fn update_sandbox(&self, id: &SandboxId) -> Result<()> {
         self.update_sandboxes(std::slice::from_ref(id))
     }
 
-    /// The same for several sandboxes. Continues after a failure, and returns the last one.
+    /// Reconciles the tables of several sandboxes. Continues after errors and returns the last one.
     fn update_sandboxes(&self, ids: &[SandboxId]) -> Result<()> {
         let (mut updates, mut failure) = (Updates::default(), None);
         for id in ids.iter().filter(|id| self.is_outdated(id)) {
@@ -199,15 +221,15 @@ impl Networks {
         failure.map_or(Ok(()), Err)
     }
 
-    /// Whether the table of a sandbox may need an update. A table that is being written counts as unknown, so
-    /// that no change is missed.
+    /// Returns whether a sandbox's table may need an update. A table that is being written counts as unknown,
+    /// so that no change is missed.
     fn is_outdated(&self, id: &SandboxId) -> bool {
         let inner = self.lock();
         inner.sandboxes.get(id).is_some_and(|record| self.overlay.is_outdated(record))
     }
 
-    /// Skips sandboxes that are being created, because their creator writes the table, and those that are
-    /// being removed.
+    /// Updates one sandbox's table. Skips sandboxes that are being removed, and those under construction,
+    /// whose table is written on completion.
     fn update_one(&self, id: &SandboxId, updates: &mut Updates) -> Result<()> {
         self.locks.hold(id, || {
             let wanted = {

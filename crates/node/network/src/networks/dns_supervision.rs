@@ -14,11 +14,14 @@ impl Networks {
         }
         self.dns.begin();
         if let Err(error) = self.repair_dns() {
-            tracing::error!(cause = crate::chain(&error), "containers have no DNS for the moment");
+            tracing::error!(
+                cause = crate::chain(&error),
+                "failed to start the resolver; container DNS is temporarily unavailable"
+            );
         }
     }
 
-    /// Watches the resolver until the last user of the network layer is gone.
+    /// Supervises the resolver until `Networks` is dropped.
     pub(super) fn watch_dns(self: &Arc<Self>) {
         if let Some(resolver) = self.dns.supervisor() {
             gantry_helper::watch(Arc::downgrade(self), resolver, Self::start_dns);
@@ -36,7 +39,7 @@ impl Networks {
             if let Err(error) = self.send_names_with(id, &mut inherited)
                 && self.lock().sandboxes.contains_key(id)
             {
-                tracing::warn!(container = %id, cause = crate::chain(&error), "the container gets no DNS");
+                tracing::warn!(container = %id, cause = crate::chain(&error), "failed to set up DNS for the container");
             }
         }
         Ok(())

@@ -7,13 +7,16 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 impl Networks {
-    /// Starts the forwarder or finds it again, and watches it.
+    /// Starts the forwarder or reconnects to it, then supervises it.
     pub(super) fn begin_forwarding(self: &Arc<Self>) -> Result<()> {
         let Some(forwarder) = &self.forwarder else { return Ok(()) };
         self.start_forwarder()?;
         gantry_helper::watch(Arc::downgrade(self), forwarder.supervisor(), |networks: &Networks| {
             if let Err(error) = networks.start_forwarder() {
-                tracing::error!(cause = crate::chain(&error), "published ports lead nowhere");
+                tracing::error!(
+                    cause = crate::chain(&error),
+                    "failed to start the port forwarder; published ports are unreachable"
+                );
             }
         });
         Ok(())
@@ -25,7 +28,7 @@ impl Networks {
         self.forward_ports()
     }
 
-    /// Lets the forwarder serve exactly the published ports.
+    /// Syncs the forwarder with the current set of published ports.
     pub(crate) fn forward_ports(&self) -> Result<()> {
         let Some(forwarder) = &self.forwarder else { return Ok(()) };
         forwarder.sync(|| self.forwards(), |forward| self.lock().ports.socket(forward.protocol, forward.from))
@@ -38,7 +41,8 @@ impl Networks {
             from: SocketAddr::new(port.bound.host_ip, port.bound.host_port),
             to: SocketAddr::new(port.target, port.bound.container_port),
         });
-        // The node's rules find a task. Of the host's addresses, it has only those of the loopback link.
+        // The node's nftables rules select a task. Loopback addresses are the only host addresses that also
+        // exist in the node's namespace.
         let meshed = inner.ports.meshed().filter_map(|(protocol, from)| {
             let to =
                 if from.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, from.port()).into() } else { from };

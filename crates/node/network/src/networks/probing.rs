@@ -8,20 +8,20 @@ use std::sync::Weak;
 use std::time::Instant;
 
 impl Networks {
-    /// The paths to all other nodes, two for each, according to the probes of the last seconds.
+    /// Returns recent probe results for the paths to and from every other node.
     pub fn probe_reports(&self) -> Vec<PathReport> {
         self.probes.reports()
     }
 
-    /// The nodes from which this one has heard nothing for some seconds, not even an echo of their kernels,
-    /// although it did before. They are dead or cut off from here. A node with only a dead daemon is not
-    /// among them.
+    /// Returns previously reachable nodes that have not responded for several seconds, even to ICMP echo.
+    /// They are either down or partitioned from this node. Nodes where only the daemon is down are not
+    /// included.
     pub fn silent_nodes(&self) -> Vec<NodeId> {
         self.probes.silent_nodes()
     }
 
-    /// The paths that do not carry all packets, in the form of node descriptions. Nodes that do not answer at
-    /// all are not included, because the managers already know that they are down.
+    /// Returns the paths that are blocked or have too small an MTU, for the node description. Completely
+    /// unresponsive nodes are omitted, because the managers already know that they are down.
     pub fn path_problems(&self) -> Vec<PathProblem> {
         let broken =
             |report: &PathReport| matches!(report.state, PathState::Blocked | PathState::MtuTooSmall { .. });
@@ -31,7 +31,7 @@ impl Networks {
     }
 }
 
-/// Starts the thread. It ends with the last user of the network layer.
+/// Starts the probe thread, which exits when `Networks` is dropped.
 pub(super) fn start(networks: Weak<Networks>) {
     std::thread::spawn(move || {
         let mut prober = Prober::default();

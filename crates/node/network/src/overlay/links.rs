@@ -1,4 +1,4 @@
-//! Makes the bridges, tunnels and tunnel entries in the kernel match the cluster state.
+//! Reconciles bridges, VXLAN devices and their neighbor and FDB entries with the cluster state.
 
 use super::plan::{self, DesiredLinks, ObservedLinks, Peer, Step, TunnelLink};
 use super::{Overlay, mesh};
@@ -11,11 +11,11 @@ use gantry_model::id::NetworkId;
 use parking_lot::MutexGuard;
 use std::collections::BTreeSet;
 
-/// The links after the last change.
+/// The links as last applied.
 #[derive(Debug)]
 pub(super) struct Links {
     desired: DesiredLinks,
-    /// Whether all of them were checked since the last change.
+    /// Whether the links have been verified against the kernel since the last change.
     is_checked: bool,
 }
 
@@ -24,20 +24,20 @@ impl Overlay {
         self.applying.lock()
     }
 
-    /// Whether the links have changed since they were last compared with the kernel.
+    /// Returns whether the links have changed since they were last verified against the kernel.
     pub(crate) fn needs_check(&self) -> bool {
         self.links().as_ref().is_none_or(|links| !links.is_checked)
     }
 
-    /// Whether the links of an overlay network exist. Waits for a running change first: it may not know about
-    /// the caller's container yet, and be about to delete the links.
+    /// Returns whether an overlay network's bridge exists. Waits for any update in progress, which may
+    /// predate the caller's container and be about to delete the bridge.
     pub(crate) fn has_link(&self, host: &Host, bridge: &str) -> Result<bool> {
         let _order = self.links();
         Ok(host.link(bridge)?.is_some())
     }
 
-    /// Makes links, tunnel entries and routes match the state. Writes only the differences if possible.
-    /// `used_networks` returns the ids of the networks with a sandbox on this node. It is called with the links locked.
+    /// Reconciles links, tunnel entries and routes, incrementally if possible. `used_networks` returns the
+    /// IDs of the networks with a local sandbox, and is called with the links locked.
     pub(crate) fn sync(
         &self,
         host: &Host,
@@ -46,7 +46,8 @@ impl Overlay {
         self.sync_from(host, &mut self.links(), used_networks)
     }
 
-    /// The same, but looks at what the kernel really has. The cost depends on the number of containers.
+    /// Performs a full reconciliation against the kernel's actual state. The cost grows with the number of
+    /// containers.
     pub(crate) fn check(
         &self,
         host: &Host,
@@ -83,7 +84,7 @@ impl Overlay {
                 Err(error) => {
                     tracing::debug!(
                         cause = crate::chain(&error),
-                        "the tunnels are not as they were left; looking at all"
+                        "incremental tunnel update failed; reconciling all links"
                     );
                 }
             }
@@ -103,7 +104,7 @@ impl Overlay {
                 tracing::warn!(
                     ?step,
                     cause = crate::chain(&error),
-                    "a step towards the cluster's networks failed"
+                    "failed to update an overlay network link"
                 );
                 failure = Some(error);
             }
@@ -143,9 +144,8 @@ impl Overlay {
             port: self.port,
             local: tunnel.local,
             proxy: tunnel.bridge.is_some(),
-            // In the mesh, the outer packet has the same fragmentation setting as the inner one, so that
-            // probes and TCP notice a path that is too narrow. The outer packets of containers may be
-            // fragmented, which is slow but works.
+            // Mesh packets inherit the inner DF bit, so that probes and TCP detect a low path MTU.
+            // Encapsulated container traffic may be fragmented, which is slow but works.
             fragments: if tunnel.bridge.is_some() {
                 OuterFragments::Allowed
             } else {
@@ -183,7 +183,7 @@ fn apply_entries(host: &Host, desired: &DesiredLinks) -> Result<()> {
     Ok(())
 }
 
-/// Adds entries for new members behind a tunnel, and removes those of members that are gone.
+/// Adds tunnel entries for new peers and removes those of departed peers.
 fn change_peers(host: &Host, old: &DesiredLinks, new: &DesiredLinks) -> Result<()> {
     for (old, new) in old.tunnels.iter().zip(&new.tunnels).filter(|(old, new)| old.peers != new.peers) {
         let (was, is): (BTreeSet<Peer>, BTreeSet<Peer>) =
@@ -201,7 +201,7 @@ fn change_peers(host: &Host, old: &DesiredLinks, new: &DesiredLinks) -> Result<(
     Ok(())
 }
 
-/// The entries of a tunnel.
+/// A tunnel's neighbor and FDB entries.
 struct Entries {
     neighbours: BTreeSet<Neighbour>,
     forwards: BTreeSet<FdbEntry>,
@@ -225,14 +225,14 @@ impl Entries {
         }
     }
 
-    /// The changes that turn `there` into these entries.
+    /// Returns the netlink messages that turn `there` into `self`.
     fn differences(&self, there: &Self) -> Vec<Message> {
         differences(&self.neighbours, &there.neighbours, &self.forwards, &there.forwards)
     }
 }
 
-/// Removals come first. If the tunnel endpoint of an entry has changed, a later removal would delete the new
-/// entry.
+/// Diffs the entries. Deletions come first, because deleting an entry after changing its tunnel endpoint
+/// would remove the new one.
 fn differences(
     wanted_neighbours: &BTreeSet<Neighbour>,
     neighbours: &BTreeSet<Neighbour>,

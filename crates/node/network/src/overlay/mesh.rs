@@ -1,17 +1,16 @@
-//! The routing mesh: every node answers on a published port, wherever the tasks are, and the task sees the
-//! client's address.
+//! The routing mesh: every node accepts connections on a published port, wherever the tasks run, and the
+//! client's source address is preserved.
 //!
-//! Each node *t* has a network of mesh addresses. Its address number *i* means "node *t*, entered at node
-//! *i*". Entry node *i* translates a connection to such an address, and keeps the client's source address.
-//! Node *t* recognises the entry node by the address, gives the connection a mark, and translates it to a
-//! local task. The task's replies come back to its node, which is its default gateway. There they get the
-//! mark, and the mark selects a routing table whose default route is entry node *i*. That node undoes its own
-//! translation.
+//! Each node *t* has a subnet of mesh addresses, in which address *i* means "node *t*, entered at node *i*".
+//! Entry node *i* DNATs a connection to that address. Node *t* identifies the entry node from the address,
+//! marks the connection, and DNATs it to a local task. The task's replies go to its default gateway on node
+//! *t*, where the mark selects a routing table whose default route is node *i*. That node then reverses its
+//! own translation.
 //!
-//! There is one address for each pair of nodes, not for each node. With only one, a client that uses the same
-//! port towards two entry nodes would get its answer through the wrong one. Once the last task of a node
-//! is being stopped, the node passes late connections on to another node, as if they had entered there. The
-//! replies come back the same way.
+//! There is one address per pair of nodes. With only one per node, a client using the same source port for
+//! two entry nodes would get replies through the wrong one. While a node's last task is being stopped, the
+//! node forwards late connections to another node as if it were their entry node, and replies return along
+//! the same path.
 
 use super::plan::{DesiredLinks, Mesh, mesh_pools};
 use super::{MESH_LINK, host_address};
@@ -28,23 +27,24 @@ use gantry_model::overlay::{
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// The routing table of entry node *i* has this number plus *i*.
+/// Base routing table number. Entry node *i* uses this number plus *i*.
 const ROUTE_TABLE_BASE: u32 = 0x6779_0000;
-/// Priority of our routing rules: before the main table (32 766).
+/// Priority of the mesh's routing rules, ahead of the main table (32766).
 const RULE_PRIORITY: u32 = 26_000;
 
 fn is_mark(mark: u32) -> bool {
     mark & 0xffff_0000 == MESH_MARK
 }
 
-/// The addresses of this node's tasks that were told to stop but still run.
+/// Returns the addresses of this node's draining tasks.
 pub fn leaving_here(state: &OverlayState) -> BTreeSet<IpAddr> {
     let ports = state.ingress.iter().flat_map(|ingress| &ingress.ports);
     let here = ports.flat_map(|port| &port.leaving).filter(|task| task.node == state.node_id);
     here.flat_map(|task| task.addresses.iter().copied()).collect()
 }
 
-/// The mesh's part of the node's nftables table. `closed` are the addresses of tasks that are being stopped.
+/// Derives the mesh's firewall settings, or returns `None` if this node is not in the mesh. `closed` holds
+/// the addresses of tasks that are being stopped.
 pub fn rules(state: &OverlayState, closed: &BTreeSet<IpAddr>) -> Option<MeshRules> {
     let ingress = state.ingress.as_ref()?;
     let own = ingress.nodes.iter().find(|node| node.id == state.node_id)?;
@@ -105,16 +105,17 @@ fn port_rules(
         let mut local = targets(&here(&port.tasks), family);
         local.dedup();
         if local.is_empty() {
-            // The last task here was told to stop, and runs on until all nodes know that. The node of its
-            // successor may not know yet that this one serves. It would pass connections back, in a circle.
+            // The last local task is draining and keeps running until all nodes know. Keep using it: its
+            // replacement's node may not know yet that the replacement is serving, and would send connections
+            // back in a loop.
             let has_moved = |ip: &IpAddr| port.tasks.iter().any(|task| task.addresses.contains(ip));
             local = targets(&here(&port.leaving), family);
             local.retain(|(ip, _)| !closed.contains(ip) && !has_moved(ip));
         }
         if local.is_empty() {
-            // The last task here is being stopped, but another node may not know it yet (or never will,
-            // because its daemon is dead). Its connections are passed on to the nodes that have a task. If
-            // there is none, they go to the task that still runs.
+            // The last local task is being stopped, but another node may not know yet (or ever, if its daemon
+            // is down). Forward its connections to nodes that have a task, or else to the task that is still
+            // running.
             local.clone_from(&entry);
         }
         if local.is_empty() {
@@ -127,7 +128,11 @@ fn port_rules(
     rules
 }
 
-/// Makes addresses, routes and rules of the mesh match the desired state.
+/// Reconciles the mesh's addresses, routes and routing rules.
+///
+/// # Errors
+///
+/// Fails if IPv6 forwarding is needed but cannot be enabled, or a netlink request fails.
 pub fn apply(host: &Host, desired: &DesiredLinks) -> Result<()> {
     if desired.mesh.as_ref().is_some_and(|mesh| mesh.pools.contains(&MESH_POOL_6)) {
         host.forward_ipv6()?;
@@ -175,7 +180,8 @@ pub fn apply(host: &Host, desired: &DesiredLinks) -> Result<()> {
     })
 }
 
-/// Whether a route is ours: it is in one of our tables, or leads over the mesh's link to a mesh network.
+/// Returns whether a route belongs to the mesh: it is in a mesh routing table, or points to a mesh subnet
+/// through the mesh link.
 fn is_ours(route: &Route, link: Option<u32>) -> bool {
     let table = is_mark(route.table);
     // The kernel's own local route for the link's address has the full prefix length.
@@ -183,7 +189,7 @@ fn is_ours(route: &Route, link: Option<u32>) -> bool {
     table || Some(route.link) == link && (to_mesh(MESH_POOL) || to_mesh(MESH_POOL_6))
 }
 
-/// Prefix length of each node's mesh network.
+/// Returns the prefix length of each node's mesh subnet.
 fn mesh_prefix(pool: Subnet) -> u8 {
     match pool.family() {
         IpFamily::V4 => 24,
@@ -203,8 +209,7 @@ fn routes(mesh: &Mesh, pool: Subnet, link: u32) -> BTreeSet<Route> {
         let gateway = Some(node.gateway(pool));
         let prefix = node.prefix(pool);
         let to = Route::on_link(prefix.address(), prefix.prefix(), link);
-        // The neighbour's address is not in a network of the link, so the route itself must say that it is
-        // reachable there.
+        // The gateway is outside the link's subnets, so the route needs the `onlink` flag.
         let via = Route { gateway, onlink: true, ..to };
         routes.insert(Route { table: MAIN, ..via });
         let back = Route {
@@ -218,7 +223,7 @@ fn routes(mesh: &Mesh, pool: Subnet, link: u32) -> BTreeSet<Route> {
     routes
 }
 
-/// Whether a task was removed since the old state. If that is unknown, the answer is yes.
+/// Returns whether any target was removed since `old`. Assumes so if `old` is unknown.
 fn loses(old: Option<&MeshRules>, new: &MeshRules) -> bool {
     let Some(old) = old else { return !new.ports.is_empty() };
     old.ports.iter().any(|was| {
@@ -231,7 +236,7 @@ fn loses(old: Option<&MeshRules>, new: &MeshRules) -> bool {
     })
 }
 
-/// Whether a port of datagrams leads to a task now, and did not in the old state.
+/// Returns whether a UDP port has gained its first target.
 fn gains(old: &MeshRules, new: &MeshRules) -> bool {
     new.ports.iter().filter(|port| port.protocol == UDP && !port.entry.is_empty()).any(|port| {
         let was = old.ports.iter().find(|was| was.published == port.published && was.protocol == UDP);
@@ -239,11 +244,13 @@ fn gains(old: &MeshRules, new: &MeshRules) -> bool {
     })
 }
 
-/// Deletes the connections of the mesh to tasks that no longer exist. Otherwise UDP would keep using them,
-/// and TCP would hang. A TCP connection to a task that was told to stop continues until the task has ended. Datagrams that
-/// were sent before their port was published are remembered as not translated; that goes, too.
+/// Deletes the conntrack entries of mesh connections to removed tasks, which would otherwise blackhole UDP
+/// and hang TCP.
+///
+/// TCP connections to a draining task are kept until it exits. Untranslated UDP flows that predate their
+/// published port are also deleted.
 pub fn forget_stale(host: &Host, old: Option<&OverlayState>, state: &OverlayState) {
-    // Tasks that were told to stop count as closed, so that datagrams look for their target again.
+    // Treat draining tasks as closed, so that UDP flows are rebalanced.
     let rules_of = |state: &OverlayState| rules(state, &leaving_here(state));
     let Some(rules) = rules_of(state) else { return };
     let old = old.and_then(rules_of);
@@ -259,7 +266,7 @@ pub fn forget_stale(host: &Host, old: Option<&OverlayState>, state: &OverlayStat
             rules.ports.iter().find(|port| port.published == to && port.protocol == protocol).cloned()
         };
         let answers = (entry.reply.source, entry.reply.source_port);
-        // It waits for a task at this node's router, or goes through it.
+        // The connection is being held or relayed by this node's reverse proxy.
         if answers.1 == WAKE_PORT {
             return false;
         }
@@ -270,7 +277,7 @@ pub fn forget_stale(host: &Host, old: Option<&OverlayState>, state: &OverlayStat
         }
         match find(&rules) {
             Some(port) if protocol != UDP && port.leaving.contains(&answers) => false,
-            // A TCP connection that was passed on stays where it is for as long as its task exists.
+            // Keep a forwarded TCP connection for as long as its task exists.
             Some(port) if entries.contains(&entry.original.destination) => {
                 !port.local.contains(&answers) && (protocol == UDP || !port.entry.contains(&answers))
             }
@@ -283,10 +290,10 @@ pub fn forget_stale(host: &Host, old: Option<&OverlayState>, state: &OverlayStat
         }
     };
     let result = host.netfilter_socket().and_then(|mut socket| {
-        socket.delete_connections(is_stale).map_err(crate::error::kernel("connections of the mesh"))
+        socket.delete_connections(is_stale).map_err(crate::error::kernel("mesh connections"))
     });
     if let Err(error) = result {
-        tracing::debug!(cause = crate::chain(&error), "connections to tasks that are gone were not deleted");
+        tracing::debug!(cause = crate::chain(&error), "failed to delete conntrack entries for removed tasks");
     }
 }
 

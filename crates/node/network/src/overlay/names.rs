@@ -1,5 +1,4 @@
-//! The DNS names of a cluster network, for the resolver: those of containers, of services and of their tasks.
-//! Pure.
+//! Builds a cluster network's DNS zone from its containers, services and tasks. Performs no I/O.
 
 use crate::resolver::protocol::{Zone, ZoneChange};
 use gantry_model::overlay::{OverlayEndpoint, OverlayNetwork, ServiceVip};
@@ -8,15 +7,15 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 
-/// Prefix of a service's name if its tasks are meant.
+/// Prefix that resolves a service name to its task addresses.
 const TASKS_PREFIX: &str = "tasks.";
 
-/// All names of a network.
+/// Builds the complete DNS zone for a network.
 pub fn zone(network: &OverlayNetwork) -> Zone {
     part(network, |_| true, |_| true)
 }
 
-/// The difference between the names of two states of a network. Only names that may differ are looked up.
+/// Computes the zone change between two states of a network, examining only the names that may differ.
 pub fn change(old: &OverlayNetwork, new: &OverlayNetwork) -> ZoneChange {
     if old.name != new.name {
         return ZoneChange::between(&zone(old), &zone(new));
@@ -36,7 +35,7 @@ pub fn change(old: &OverlayNetwork, new: &OverlayNetwork) -> ZoneChange {
     // A service can be looked up by its name and by `tasks.` with its name. A change that affects one of them
     // affects both.
     let affected: BTreeSet<&str> = names.iter().map(|name| without_tasks(name)).collect();
-    // Each name of the network is asked for, and its last letter rules out nearly all.
+    // This runs for every name in the network, and checking the last byte cheaply rules out most of them.
     let ending = |name: &str| usize::from(name.as_bytes().last().map_or(0, u8::to_ascii_lowercase));
     let mut endings = [false; 256];
     affected.iter().for_each(|name| endings[ending(name)] = true);
@@ -45,7 +44,8 @@ pub fn change(old: &OverlayNetwork, new: &OverlayNetwork) -> ZoneChange {
     ZoneChange::between(&part(old, is_affected, has), &part(new, is_affected, has))
 }
 
-/// The items of two lists that are not the same object in both. Usually only a few in the middle differ.
+/// Returns the items that are in only one of the lists, by pointer identity. Usually only a few in the middle
+/// differ.
 fn differing<'l, T>(old: &'l [Shared<T>], new: &'l [Shared<T>]) -> impl Iterator<Item = &'l Shared<T>> {
     let same = |(a, b): &(&Shared<T>, &Shared<T>)| a.is_same(b);
     let begin = old.iter().zip(new).take_while(same).count();
@@ -59,7 +59,7 @@ fn differing<'l, T>(old: &'l [Shared<T>], new: &'l [Shared<T>]) -> impl Iterator
     gone.chain(new.iter().filter(move |item| !before.contains(&place(item))))
 }
 
-/// `trim_start_matches` would prepare a search each time.
+/// Strips all `tasks.` prefixes. Avoids `trim_start_matches`, which builds a searcher on every call.
 fn without_tasks(mut name: &str) -> &str {
     while let Some(rest) = name.strip_prefix(TASKS_PREFIX) {
         name = rest;
@@ -79,7 +79,8 @@ fn names_of(service: &ServiceVip) -> impl Iterator<Item = &str> {
     std::iter::once(&service.name).chain(&service.aliases).map(String::as_str)
 }
 
-/// The names of a network that `is_named` accepts, and the reverse names of the addresses that `has` accepts.
+/// Builds a partial zone from the names accepted by `is_named` and the reverse records of addresses accepted
+/// by `has`.
 fn part(network: &OverlayNetwork, is_named: impl Fn(&str) -> bool, has: impl Fn(&IpAddr) -> bool) -> Zone {
     let mut zone = Zone::default();
     for endpoint in &network.endpoints {

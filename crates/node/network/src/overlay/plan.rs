@@ -1,4 +1,5 @@
-//! Which links cluster networks need on this node, and the steps to create them from the present ones. Pure.
+//! Computes the links that cluster networks need on this node, and the steps to reach that state. Performs no
+//! I/O.
 
 use super::{MESH_LINK, bridge_link, tunnel_link};
 use gantry_linux::netlink::link::{Link, Mac};
@@ -9,14 +10,14 @@ use gantry_model::overlay::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// The desired links.
+/// The links that should exist on this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DesiredLinks {
-    /// Bridges.
+    /// One bridge per overlay network with a local container.
     pub bridges: Vec<BridgeLink>,
     /// VXLAN devices, including the mesh's.
     pub tunnels: Vec<TunnelLink>,
-    /// The mesh.
+    /// The routing mesh, or `None` if this node has no mesh tunnel.
     pub mesh: Option<Mesh>,
 }
 
@@ -29,7 +30,7 @@ pub struct BridgeLink {
     pub vni: u32,
     /// Addresses of the bridge, each with its subnet.
     pub addresses: Vec<Subnet>,
-    /// Largest packet.
+    /// MTU in bytes.
     pub mtu: u32,
 }
 
@@ -42,24 +43,24 @@ pub struct TunnelLink {
     pub vni: u32,
     /// This node's tunnel endpoint address.
     pub local: IpAddr,
-    /// The bridge that it is on; `None` for the mesh.
+    /// The bridge to attach to, or `None` for the mesh.
     pub bridge: Option<String>,
-    /// Its MAC address, if others must know it.
+    /// A fixed MAC address, if other nodes need to know it.
     pub mac: Option<Mac>,
-    /// Largest packet.
+    /// MTU in bytes.
     pub mtu: u32,
-    /// The members behind it.
+    /// The remote peers reachable through the tunnel.
     pub peers: Vec<Peer>,
 }
 
-/// One address behind a tunnel.
+/// A remote address reachable through a tunnel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Peer {
-    /// Address.
+    /// The peer's IP address inside the tunnel.
     pub ip: IpAddr,
-    /// Its MAC address.
+    /// The peer's MAC address.
     pub mac: Mac,
-    /// Tunnel endpoint address of its node.
+    /// Tunnel endpoint address of the peer's node.
     pub node: IpAddr,
 }
 
@@ -74,8 +75,8 @@ pub struct Mesh {
     pub others: Vec<MeshNode>,
 }
 
-/// Derives the desired links. A node with a loopback address is a cluster of its own. It has no tunnels, and so no
-/// open port for them. `local` are the ids of the networks with a container on this node.
+/// Derives the desired links. `local` holds the IDs of the networks with a container on this node. A node
+/// with a loopback address is a single-node cluster, so it gets no tunnels and opens no VXLAN port.
 pub fn desired(state: &OverlayState, local: &BTreeSet<NetworkId>, tunnel_mtu: u32) -> DesiredLinks {
     let mut desired = DesiredLinks::default();
     let is_alone = state.node_address.is_loopback();
@@ -136,32 +137,32 @@ pub fn desired(state: &OverlayState, local: &BTreeSet<NetworkId>, tunnel_mtu: u3
     desired
 }
 
-/// The gateways of a network, each with its subnet.
+/// Returns a network's gateway addresses with their prefix lengths.
 fn gateways(network: &OverlayNetwork) -> Vec<Subnet> {
     let within = |gateway: &IpAddr| network.subnets.iter().find(|subnet| subnet.contains(*gateway));
     network.gateways.iter().filter_map(|ip| Some(Subnet::new(*ip, within(ip)?.prefix()))).collect()
 }
 
-/// The virtual addresses of services whose first connection wakes them. Each node's bridge has them, so that these
-/// connections reach its router.
+/// Returns the virtual IPs of services that wake on their first connection. They are assigned to each node's
+/// bridge so that connections reach the local reverse proxy.
 pub fn wakes(network: &OverlayNetwork) -> impl Iterator<Item = IpAddr> {
     network.services.iter().filter(|service| service.wakes).flat_map(|service| service.vips.iter().copied())
 }
 
-/// An address as a subnet of its own.
+/// Converts an address to a /32 or /128 subnet.
 fn alone(ip: IpAddr) -> Subnet {
     Subnet::new(ip, if ip.is_ipv4() { 32 } else { 128 })
 }
 
-/// The mesh uses IPv6 once a published service has an IPv6 address. Before that, no node's IPv6 settings are
-/// changed.
+/// Returns the mesh address pools. IPv6 is only included once a published service has an IPv6 address, so
+/// nodes' IPv6 settings are left alone until then.
 pub fn mesh_pools(ingress: &IngressState) -> Vec<Subnet> {
     let tasks = ingress.ports.iter().flat_map(|port| port.tasks.iter().chain(&port.leaving));
     let has_ipv6 = tasks.flat_map(|task| &task.addresses).any(IpAddr::is_ipv6);
     [Some(MESH_POOL), has_ipv6.then_some(MESH_POOL_6)].into_iter().flatten().collect()
 }
 
-/// Whether both need the same links with the same settings, so that only the members behind them may differ.
+/// Returns whether `old` and `new` are equal apart from their tunnel peers.
 pub fn differ_in_peers_only(old: &DesiredLinks, new: &DesiredLinks) -> bool {
     let same = |(a, b): (&TunnelLink, &TunnelLink)| {
         // All fields are listed here, so that a new one cannot be forgotten.
@@ -174,12 +175,12 @@ pub fn differ_in_peers_only(old: &DesiredLinks, new: &DesiredLinks) -> bool {
         && old.tunnels.iter().zip(&new.tunnels).all(same)
 }
 
-/// The existing links that are ours.
+/// The overlay and mesh links that exist in the kernel.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ObservedLinks {
-    /// Bridges, with their MTU.
+    /// Bridge MTUs, keyed by interface name.
     pub bridges: BTreeMap<String, u32>,
-    /// VXLAN devices.
+    /// VXLAN devices, keyed by interface name.
     pub tunnels: BTreeMap<String, ObservedTunnel>,
 }
 
@@ -188,13 +189,13 @@ pub struct ObservedLinks {
 pub struct ObservedTunnel {
     /// VXLAN network identifier.
     pub vni: u32,
-    /// Its own tunnel endpoint address.
+    /// The local tunnel endpoint address.
     pub local: Option<IpAddr>,
-    /// Largest packet.
+    /// MTU in bytes.
     pub mtu: u32,
     /// MAC address.
     pub mac: Mac,
-    /// Whether it is up and, if it belongs on a bridge, is on one.
+    /// Whether the device is up and, unless it is the mesh link, attached to a bridge.
     pub whole: bool,
 }
 
@@ -221,12 +222,12 @@ pub fn observed(links: &[Link]) -> ObservedLinks {
     observed
 }
 
-/// One step.
+/// One step in reconciling the links.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Deletes links.
     Delete(Vec<String>),
-    /// Creates a bridge, or corrects it.
+    /// Creates or reconciles a bridge.
     Bridge(BridgeLink),
     /// Creates a VXLAN device.
     Tunnel(TunnelLink),
@@ -234,7 +235,7 @@ pub enum Step {
     Mtu(String, u32),
 }
 
-/// The steps from the existing links to the desired ones. Removals come first, in a single request.
+/// Plans the steps from the observed links to the desired ones. Deletions come first, in a single request.
 pub fn plan(desired: &DesiredLinks, observed: &ObservedLinks) -> Vec<Step> {
     let fits = |tunnel: &TunnelLink, there: &ObservedTunnel| {
         there.vni == tunnel.vni
@@ -257,7 +258,7 @@ pub fn plan(desired: &DesiredLinks, observed: &ObservedLinks) -> Vec<Step> {
     if !gone.is_empty() {
         steps.push(Step::Delete(gone));
     }
-    // Bridges are always corrected. This also restores an address that someone else removed.
+    // Always reconcile bridges, which also restores addresses that were removed externally.
     steps.extend(desired.bridges.iter().cloned().map(Step::Bridge));
     for tunnel in &desired.tunnels {
         if !kept.contains(tunnel.name.as_str()) {

@@ -1,10 +1,9 @@
-//! The tables inside this node's sandboxes that translate virtual addresses ([`super::vip`]), and how they
-//! follow the services.
+//! Keeps the per-sandbox nftables tables that translate virtual IPs ([`super::vip`]) in sync with the
+//! services.
 //!
-//! Each table is written through a socket that was opened in the sandbox's namespace and stays open. Entering
-//! the namespace and opening a socket for each change would take ten times as long as the change itself.
-//! Closing a socket shortly after a deletion takes 13 ms, because the kernel then waits until no processor
-//! uses the deleted data.
+//! Each table is written through a long-lived socket in the sandbox's namespace. Entering the namespace and
+//! opening a socket would take ten times as long as the update itself, and closing one shortly after a
+//! deletion takes 13 ms while the kernel waits for an RCU grace period.
 
 use super::Overlay;
 use super::vip::{self, ExistingTable, Updates, VipRules};
@@ -21,7 +20,7 @@ use std::sync::Arc;
 /// The table of one sandbox.
 #[derive(Debug)]
 pub(super) struct SandboxTable {
-    /// Its content.
+    /// The rules last written to the table.
     says: VipRules,
     /// A netfilter socket in the sandbox's namespace.
     socket: Socket,
@@ -34,13 +33,13 @@ impl Overlay {
         self.lock().tables.insert(id.clone(), SandboxTable { says: VipRules::default(), socket });
     }
 
-    /// Forgets a sandbox. Otherwise the socket would keep its namespace alive.
+    /// Drops a sandbox's state, including the socket that would keep its namespace alive.
     pub(crate) fn forget_sandbox(&self, id: &SandboxId) {
         let table = self.lock().tables.remove(id);
         drop(table);
     }
 
-    /// The desired content of a sandbox's table.
+    /// Returns the desired rules for a sandbox's table.
     pub(crate) fn rules_of(&self, record: &SandboxRecord) -> VipRules {
         let known = self.lock();
         let networks = record.endpoints.iter().map(|e| &e.endpoint.network_id);
@@ -48,13 +47,14 @@ impl Overlay {
         VipRules::new(services)
     }
 
-    /// Whether a sandbox's table may differ from the desired content.
+    /// Returns whether a sandbox's table may differ from the desired rules.
     pub(crate) fn is_outdated(&self, record: &SandboxRecord) -> bool {
         let wanted = self.rules_of(record);
         !agrees(self.lock().tables.get(&record.spec.id), &wanted)
     }
 
-    /// Writes the table of the sandbox whose namespace is mounted at `netns`. The caller holds the sandbox's lock.
+    /// Writes the table of the sandbox whose namespace is mounted at `netns`. The caller holds the sandbox's
+    /// lock.
     pub(crate) fn write_sandbox(
         &self,
         id: &SandboxId,
@@ -71,7 +71,7 @@ impl Overlay {
             Some(table) => (Some(table.says), table.socket),
             None => {
                 let netns = NetNs::open(netns).map_err(NetworkError::from)?;
-                (None, netns.run(Socket::netfilter)?.map_err(kernel("of a sandbox"))?)
+                (None, netns.run(Socket::netfilter)?.map_err(kernel("sandbox"))?)
             }
         };
         self.write_table(&mut socket, old.as_ref(), &wanted, updates)?;
@@ -81,7 +81,7 @@ impl Overlay {
         Ok(())
     }
 
-    /// Updates a sandbox's table. `old` is its present content, if that is known.
+    /// Updates a sandbox's table. `old` holds its current rules, if known.
     fn write_table(
         &self,
         socket: &mut Socket,
@@ -94,28 +94,28 @@ impl Overlay {
             // The table may come from an earlier daemon.
             let is_there = match old {
                 Some(old) => old.has(family),
-                None => nft::table_exists(socket, family, &self.table).map_err(kernel("of a sandbox"))?,
+                None => nft::table_exists(socket, family, &self.table).map_err(kernel("sandbox"))?,
             };
             if !is_there && !wanted.has(family) {
                 continue;
             }
             let changed = update.map(|update| update.transactions[number].clone().commit(socket));
             if !matches!(changed, Some(Ok(()))) {
-                // Someone else may have deleted the table.
+                // The table may have been deleted externally.
                 let anew = vip::table(&self.table, family, wanted, ExistingTable::Something);
-                anew.commit(socket).map_err(kernel("of a sandbox"))?;
+                anew.commit(socket).map_err(kernel("sandbox"))?;
             }
         }
         let loses = update.is_none_or(|update| update.loses);
-        if loses && socket.has_connections().map_err(kernel("of a sandbox"))? {
-            socket.delete_connections(|e| wanted.is_stale(e)).map_err(kernel("of a sandbox"))?;
+        if loses && socket.has_connections().map_err(kernel("sandbox"))? {
+            socket.delete_connections(|e| wanted.is_stale(e)).map_err(kernel("sandbox"))?;
         }
         Ok(())
     }
 }
 
-/// Whether a table need not be written. If there is no entry for it, only an earlier daemon can have written
-/// it.
+/// Returns whether a table is up to date. A table with no cache entry can only have been written by a
+/// previous daemon.
 fn agrees(table: Option<&SandboxTable>, wanted: &VipRules) -> bool {
     table.map_or(wanted.is_empty(), |table| table.says.is_same(wanted))
 }

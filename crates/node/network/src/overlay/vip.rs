@@ -1,7 +1,9 @@
-//! Virtual addresses of services. They are translated in the *client's* namespace, so the backend sees the
-//! client's own address, and its reply needs no second hop. Two sets hold all services ([`crate::load_balance`]).
-//! So a change to one service writes only its own elements, however many services there are. Each family has
-//! its own table here, because `nft` 1.0 fails to print such a map in a table for both. Pure.
+//! Builds the nftables rules for service virtual IPs. Performs no I/O.
+//!
+//! Virtual IPs are translated in the *client's* namespace, so the backend sees the client's address and
+//! replies need no extra hop. All services share two sets ([`crate::load_balance`]), so changing one service
+//! only writes that service's elements. Each address family has its own table, because `nft` 1.0 cannot print
+//! such a map in an `inet` table.
 
 use crate::firewall::{FAMILIES, TCP, UDP};
 use crate::load_balance::{self, Counts};
@@ -16,24 +18,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Maps virtual address and slot to a backend.
+/// Maps a virtual IP and slot to a backend.
 const BACKENDS_MAP: &str = "backends";
-/// Virtual addresses without any backend.
+/// The set of virtual IPs with no backends.
 const IDLE_SET: &str = "idle";
-/// The chain with one rule for each number of backends.
+/// The chain with one rule per distinct backend count.
 const BALANCE_CHAIN: &str = "output";
 
-/// The services of one network, which all its sandboxes share: the backends of each virtual address.
+/// The backends of each virtual IP on a network, shared by all of its sandboxes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Services {
     by_address: BTreeMap<IpAddr, Backends>,
-    /// Which numbers of backends occur, for IPv4 and IPv6.
+    /// The distinct backend counts, for IPv4 and IPv6.
     counts: [Counts; 2],
-    /// Whether there are addresses of each family.
+    /// Whether there are any IPv4 and IPv6 virtual IPs, respectively.
     families: [bool; 2],
 }
 
-/// The targets of connections to a virtual address.
+/// The backends of a virtual IP.
 #[derive(Debug, Clone)]
 struct Backends(Shared<ServiceVip>);
 
@@ -47,7 +49,7 @@ impl PartialEq for Backends {
 impl Eq for Backends {}
 
 impl Backends {
-    /// The backends in an address's family, without duplicates.
+    /// Returns the deduplicated backends in the same address family as `vip`.
     fn of_family(backends: &[IpAddr], vip: IpAddr) -> Vec<IpAddr> {
         let mut backends: Vec<IpAddr> =
             backends.iter().filter(|ip| ip.is_ipv6() == vip.is_ipv6()).copied().collect();
@@ -56,7 +58,7 @@ impl Backends {
         backends
     }
 
-    /// The targets of new connections.
+    /// Returns the backends that accept new connections.
     fn serving(&self, vip: IpAddr) -> Vec<IpAddr> {
         Self::of_family(&self.0.backends, vip)
     }
@@ -65,7 +67,7 @@ impl Backends {
         self.0.backends.contains(&backend)
     }
 
-    /// Whether a backend may have connections, including those from before its task was told to stop.
+    /// Returns whether `backend` is serving or draining.
     fn has(&self, backend: IpAddr) -> bool {
         self.serves(backend) || self.0.leaving.contains(&backend)
     }
@@ -73,7 +75,8 @@ impl Backends {
     fn elements(&self, vip: IpAddr) -> (&'static str, Vec<Element>) {
         let (serving, vip) = (self.serving(vip), ip_bytes(vip));
         if serving.is_empty() {
-            // A connection to a service that can be woken goes to its address as it is: the node's bridge has it.
+            // Connections to a service that wakes on demand are left untranslated, so they reach the virtual
+            // IP on the node's bridge.
             let refused = (!self.0.wakes).then_some(Element { key: vip, value: None });
             return (IDLE_SET, refused.into_iter().collect());
         }
@@ -83,7 +86,7 @@ impl Backends {
 }
 
 impl Services {
-    /// The services of a network.
+    /// Indexes a network's services by virtual IP.
     pub fn from_network(network: &OverlayNetwork) -> Self {
         let by_address = network
             .services
@@ -107,23 +110,23 @@ impl Services {
 pub struct VipRules(BTreeMap<NetworkId, Arc<Services>>);
 
 impl VipRules {
-    /// The services of these networks.
+    /// Creates the rules for a set of networks, skipping those with no virtual IPs.
     pub fn new(networks: impl Iterator<Item = (NetworkId, Arc<Services>)>) -> Self {
         Self(networks.filter(|(_, services)| !services.by_address.is_empty()).collect())
     }
 
-    /// Whether there are no services.
+    /// Returns whether there are no services.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether both are certainly equal, without comparing the services.
+    /// Compares by pointer identity. This is cheap, but may return `false` for equal rules.
     pub fn is_same(&self, other: &Self) -> bool {
         self.0.len() == other.0.len()
             && self.0.iter().zip(&other.0).all(|(a, b)| a.0 == b.0 && Arc::ptr_eq(a.1, b.1))
     }
 
-    /// Whether there are services with addresses of this family.
+    /// Returns whether any service has a virtual IP in `family`.
     pub fn has(&self, family: Family) -> bool {
         self.0.values().any(|services| services.families[usize::from(family == Family::Ip6)])
     }
@@ -138,15 +141,15 @@ impl VipRules {
         self.0.values().flat_map(|services| services.counts[six].iter().copied()).collect()
     }
 
-    /// Whether a connection's backend no longer exists. UDP moves on as soon as the backend is told to stop.
-    /// A TCP connection cannot move, so its backend may finish it.
+    /// Returns whether a conntrack entry points to a removed backend. UDP flows become stale as soon as the
+    /// backend starts draining, while TCP connections are allowed to finish.
     pub fn is_stale(&self, entry: &Entry) -> bool {
         self.leads_nowhere(entry.original.protocol, entry.original.destination, entry.reply.source)
     }
 
     fn leads_nowhere(&self, protocol: u8, vip: IpAddr, backend: IpAddr) -> bool {
         match self.0.values().find_map(|services| services.by_address.get(&vip)) {
-            // It waits for a task at the node's router, or goes through it.
+            // The connection is being held or relayed by the node's reverse proxy.
             Some(now) if vip == backend && protocol != UDP && now.0.wakes => false,
             Some(now) if protocol == UDP => !now.serves(backend),
             Some(now) => !now.has(backend),
@@ -164,7 +167,6 @@ struct Difference {
 }
 
 impl Difference {
-    /// The differences in one network.
     fn between(old: &Services, new: &Services) -> Self {
         let differs = |a: &Services, b: &Services| -> Vec<(IpAddr, Backends)> {
             let differing =
@@ -174,7 +176,7 @@ impl Difference {
         Self { gone: differs(old, new), come: differs(new, old) }
     }
 
-    /// Whether a backend or a service was removed, so that connections may lead nowhere.
+    /// Returns whether a backend or service was removed, which may leave stale connections.
     fn loses(&self) -> bool {
         self.gone.iter().any(|(vip, was)| match self.come.iter().find(|(other, _)| other == vip) {
             None => true,
@@ -186,23 +188,24 @@ impl Difference {
     }
 }
 
-/// What turns a sandbox's table with one content into one with another.
+/// An incremental update to a sandbox's tables.
 #[derive(Debug)]
 pub struct Update {
     old: VipRules,
     new: VipRules,
     /// A transaction for each of [`FAMILIES`].
     pub transactions: [Transaction; 2],
-    /// Whether connections may lead nowhere afterwards.
+    /// Whether the update may leave stale conntrack entries.
     pub loses: bool,
 }
 
-/// The updates of the tables with one name. Most sandboxes of a network need the same one, so each is worked out once.
+/// A cache of updates for one table name. Most sandboxes on a network need the same update, so it is computed
+/// only once.
 #[derive(Debug, Default)]
 pub struct Updates(Vec<Update>);
 
 impl Updates {
-    /// The update from the present to the desired content of a table.
+    /// Returns the update from `old` to `new`, computing it if it is not cached.
     pub fn between(&mut self, name: &str, old: &VipRules, new: &VipRules) -> &Update {
         let known = self.0.iter().position(|update| update.old.is_same(old) && update.new.is_same(new));
         let place = known.unwrap_or_else(|| {
@@ -229,16 +232,16 @@ impl Update {
     }
 }
 
-/// What exists before a table is created.
+/// Whether a table may already exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExistingTable {
-    /// No table.
+    /// No table exists.
     Nothing,
-    /// Perhaps a table with other content.
+    /// A table with different contents may exist.
     Something,
 }
 
-/// A transaction that creates the table of a sandbox for one family.
+/// Builds a transaction that creates a sandbox's table for one address family.
 pub fn table(name: &str, family: Family, rules: &VipRules, before: ExistingTable) -> Transaction {
     let mut t = Transaction::new(family, name);
     if before == ExistingTable::Something {
@@ -253,8 +256,8 @@ pub fn table(name: &str, family: Family, rules: &VipRules, before: ExistingTable
     t.set(IDLE_SET, &set(vec![family.address()], vec![]));
     t.base_chain(BALANCE_CHAIN, ChainKind::Nat, Hook::Output, -100);
     t.base_chain("refuse", ChainKind::Filter, Hook::Output, 0);
-    // This refuses at once instead of staying silent. A TCP reset also ends a connection whose backend is
-    // gone; it would take an ICMP message for a temporary problem.
+    // Reject rather than drop, so that clients fail fast. A TCP reset also terminates connections whose
+    // backend is gone, whereas TCP treats ICMP errors as transient.
     let lookup = Expr::Lookup { set: SetRef::Named(IDLE_SET.into()), key: R0, to: None, invert: false };
     let idle = Rule::new().load_daddr(family, R0).with(lookup);
     t.rule("refuse", &idle.clone().protocol(TCP).with(Expr::RejectTcp));
@@ -271,7 +274,7 @@ pub fn table(name: &str, family: Family, rules: &VipRules, before: ExistingTable
     t
 }
 
-/// A transaction that turns a table with the content `old` into one with `new`.
+/// Builds a transaction that updates a table from `old` to `new`.
 fn change(
     name: &str,
     family: Family,
@@ -367,7 +370,8 @@ mod tests {
         assert!(!Difference::between(&Services::default(), &services(&[5])).loses());
     }
 
-    /// The number of services must not matter. This test measures the bytes for the kernel, not the time.
+    /// The cost of an update, measured in bytes sent to the kernel, must not depend on the number of
+    /// services.
     #[test]
     fn one_service_more_writes_as_much_among_a_thousand_as_among_ten() {
         let many = |count: u32| {

@@ -1,5 +1,5 @@
-//! Networks and endpoints of a plug-in. It makes a link on the node and names it. The link is moved into the sandbox, and
-//! moved back before the plug-in takes it away.
+//! The network driver plugin protocol. The plugin creates a link on the node and returns its name. Gantry
+//! moves the link into the sandbox, and moves it back before the plugin deletes it.
 
 use super::{endpoint_holder, network_holder};
 use crate::drivers::{self, Wiring};
@@ -81,18 +81,18 @@ impl Networks {
         ))
     }
 
-    /// The plug-in behind a driver's name, unless the driver is built in.
+    /// Looks up the plugin for `driver`, or returns `None` for a built-in driver.
     pub(crate) fn driver_plugin(&self, driver: &str) -> Result<Option<Plugin>> {
         if drivers::find(driver).is_ok() {
             return Ok(None);
         }
         let plugin = self.plugin(Kind::Network, driver)?;
-        // Docker begins with this call, and some plug-ins set themselves up in it.
+        // Docker makes this call first, and some plugins rely on it to initialize.
         wait(plugin.call::<EmptyResponse>("NetworkDriver.GetCapabilities", &()))?;
         Ok(Some(plugin))
     }
 
-    /// Lets a plug-in create a network. After an error the network has to be settled.
+    /// Creates the network in the plugin. On error, the caller must call `settle_network`.
     pub(crate) fn create_at(&self, plugin: &Plugin, local: &LocalNetworkState) -> Result<()> {
         let (id, spec) = (&local.network.id, &local.network.spec);
         let data = |family| -> Vec<Value> {
@@ -110,7 +110,7 @@ impl Networks {
         };
         let mut four = data(IpFamily::V4);
         if spec.ipam.driver == NULL_IPAM {
-            // By this pool plug-ins know that the addresses are theirs.
+            // This pool tells the plugin that it is responsible for assigning addresses.
             four.push(json!({ "AddressSpace": NULL_IPAM, "Pool": "0.0.0.0/0" }));
         }
         let mut options = json!({
@@ -129,7 +129,7 @@ impl Networks {
         Ok(self.pending_cleanups().flush(&holder)?)
     }
 
-    /// Lets plug-ins make their endpoints of a sandbox, and writes what they have decided into the plans and the record.
+    /// Creates and joins a sandbox's plugin endpoints, and stores the results in `planned` and `record`.
     pub(crate) fn join_plugins(
         &self,
         record: &mut SandboxRecord,
@@ -189,17 +189,18 @@ impl Networks {
         Ok(())
     }
 
-    /// Writes the answer to a join into a plan.
+    /// Validates a `Join` response and applies it to `plan`.
     fn follow(&self, joined: JoinResponse, record: &SandboxRecord, plan: &mut PlannedEndpoint) -> Result<()> {
         let address = |text: &str| Some(text).filter(|it| !it.is_empty()).map(settings::address).transpose();
         let InterfaceName { src_name, dst_prefix } = &joined.interface_name;
         let link = self.host.link(&settings::link_name(src_name)?)?;
-        let link = link.ok_or_else(|| NetworkError::Invalid(format!("the node has no link {src_name}")))?;
+        let link = link
+            .ok_or_else(|| NetworkError::Invalid(format!("link {src_name} does not exist on this node")))?;
         let addresses = self.host.route("addresses", |socket| socket.addresses())?;
         let has_address =
             addresses.iter().any(|it| it.link == link.index && !crate::host::is_link_local(it.ip));
         if has_address || link.master != 0 || link.alias.starts_with(&format!("{}:", self.config.table)) {
-            return Err(NetworkError::Invalid(format!("the node uses the link {src_name} itself")));
+            return Err(NetworkError::Invalid(format!("link {src_name} is in use by the node")));
         }
         let endpoint = &mut plan.record.endpoint;
         if endpoint.mac.is_empty() {
@@ -225,21 +226,22 @@ impl Networks {
     }
 }
 
-/// What is wrong with the interface in a plugin's response to `CreateEndpoint`.
+/// An invalid interface in a plugin's `CreateEndpoint` response.
 #[derive(Debug, thiserror::Error)]
 enum InterfaceError {
     #[error(transparent)]
     Address(#[from] InvalidSubnet),
-    #[error("it has changed the address {from} to {to}")]
+    #[error("the plugin changed the address from {from} to {to}")]
     AddressChanged { from: Subnet, to: Subnet },
-    #[error("{0:?} is no MAC address")]
+    #[error("invalid MAC address {0:?}")]
     Mac(String),
-    #[error("it has changed the MAC address {from} to {to}")]
+    #[error("the plugin changed the MAC address from {from} to {to}")]
     MacChanged { from: String, to: Mac },
 }
 
 impl Interface {
-    /// Takes what the endpoint does not have yet. What it has must not change.
+    /// Fills in the endpoint's missing IP and MAC addresses. Fails if the plugin changed one that was already
+    /// set.
     fn complete(&self, endpoint: &mut Endpoint) -> Result<(), InterfaceError> {
         for text in [&self.address, &self.address_ipv6].into_iter().filter(|text| !text.is_empty()) {
             let ip = Subnet::parse(text)?;
@@ -262,7 +264,8 @@ impl Interface {
     }
 }
 
-/// The user's options, and the container's ports: publishing them is the plug-in's work.
+/// Builds the endpoint options from the user's options and the container's port mappings, which the plugin is
+/// responsible for publishing.
 fn endpoint_options(wanted: &Attachment, ports: &[PortSpec]) -> Value {
     let mapping = |port: &PortSpec| {
         json!({
@@ -278,21 +281,23 @@ fn endpoint_options(wanted: &Attachment, ports: &[PortSpec]) -> Value {
     options
 }
 
-/// Moves a plug-in's link into its sandbox.
+/// Moves a plugin's link into the sandbox.
 pub(crate) fn move_in(host: &Host, netns: &NetNs, record: &EndpointRecord) -> Result<()> {
     let EndpointRecord { endpoint, lent, .. } = record;
-    let link =
-        host.link(lent)?.ok_or_else(|| NetworkError::Invalid(format!("the node has no link {lent}")))?;
+    let link = host
+        .link(lent)?
+        .ok_or_else(|| NetworkError::Invalid(format!("link {lent} does not exist on this node")))?;
     let (name, mac) =
         (Some(endpoint.interface.as_str()), Mac::parse(&endpoint.mac).filter(|mac| *mac != link.mac));
     let moved = Change { netns: Some(netns.as_fd()), name, mac, ..Change::default() };
     host.route(lent, |socket| socket.request(change(link.index, moved)))
 }
 
-/// Moves the links of plug-ins back to the node, under their first names. A real device must not go with the sandbox.
+/// Moves plugin links back to the node under their original names, so that physical devices are not lost with
+/// the sandbox.
 pub(crate) fn return_links(host: &Host, netns: &NetNs, endpoints: &[EndpointRecord]) -> Result<()> {
     for EndpointRecord { endpoint, lent, .. } in endpoints.iter().filter(|it| !it.lent.is_empty()) {
-        let mut socket = netns.run(Socket::route)?.map_err(kernel("of a sandbox"))?;
+        let mut socket = netns.run(Socket::route)?.map_err(kernel("sandbox"))?;
         let Some(link) = socket.link(&endpoint.interface).map_err(kernel(lent))? else { continue };
         let moved = Change { netns: Some(host.netns().as_fd()), name: Some(lent), ..Change::default() };
         socket.request(change(link.index, moved)).map_err(kernel(lent))?;

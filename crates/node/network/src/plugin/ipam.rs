@@ -1,5 +1,5 @@
-//! Subnets and addresses from a plug-in. The node's own records take each of them too, so an address that a plug-in gives
-//! twice is refused.
+//! The IPAM plugin protocol. Subnets and addresses are also tracked locally, so duplicate allocations by a
+//! plugin are rejected.
 
 use super::{endpoint_holder, ipam_of, network_holder};
 use crate::error::Result;
@@ -19,16 +19,16 @@ use std::net::IpAddr;
 
 const REQUEST_POOL: &str = "IpamDriver.RequestPool";
 const REQUEST_ADDRESS: &str = "IpamDriver.RequestAddress";
-/// The kind of an address, and the key under which a pool may name its gateway.
+/// The address type for gateway requests, and the pool data key that may hold the gateway.
 const GATEWAY: &str = "com.docker.network.gateway";
 const MAC_ADDRESS: &str = "com.docker.network.endpoint.macaddress";
 
-/// What a network has got from its plug-in.
+/// The pools that a network has leased from its IPAM plugin.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct LeasedPools {
     pools: Vec<Pool>,
     needs_mac: bool,
-    /// Whether the plug-in forgets everything when it ends, and has to be told again.
+    /// Whether the plugin loses its state on restart and needs requests to be replayed.
     needs_replay: bool,
 }
 
@@ -36,7 +36,7 @@ struct LeasedPools {
 struct Pool {
     id: String,
     subnet: Subnet,
-    /// The request that gives this very pool.
+    /// The request to replay to get the same pool again.
     request: Value,
 }
 
@@ -59,7 +59,7 @@ fn ask(plugin: &Plugin, method: &str, request: &Value) -> gantry_plugin::Result<
 }
 
 impl Networks {
-    /// Fills the subnets of a new network, if a plug-in gives them.
+    /// Requests a new network's subnets from its IPAM plugin, if it has one.
     pub(crate) fn lease_pools(&self, network: &NetworkId, spec: &mut NetworkSpec) -> Result<()> {
         let Some(name) = ipam_of(spec).filter(|_| !spec.config_only) else { return Ok(()) };
         let (plugin, holder) = (self.plugin(Kind::Ipam, name)?, network_holder(network));
@@ -86,7 +86,7 @@ impl Networks {
         Ok(self.pending_cleanups().flush(&holder)?)
     }
 
-    /// Gets a pool, its gateway and its auxiliary addresses, and writes them into the configuration.
+    /// Requests a pool with its gateway and auxiliary addresses, and stores the results in `config`.
     fn lease_pool(
         &self,
         plugin: &Plugin,
@@ -108,10 +108,7 @@ impl Networks {
         let subnet = Subnet::parse(&answer.pool).ok().map(Subnet::network);
         let subnet = subnet.filter(|it| it.family() == family && is_asked(it));
         let wrong = || {
-            plugin.invalid(
-                REQUEST_POOL,
-                format!("{:?} is not the {family} subnet that was asked for", answer.pool),
-            )
+            plugin.invalid(REQUEST_POOL, format!("{:?} is not the requested {family} subnet", answer.pool))
         };
         let subnet = subnet.ok_or_else(wrong)?;
         config.subnet = subnet.to_string();
@@ -135,7 +132,7 @@ impl Networks {
         Ok(pool)
     }
 
-    /// Gets one address.
+    /// Requests one address from a pool.
     fn lease(
         &self,
         plugin: &Plugin,
@@ -152,7 +149,7 @@ impl Networks {
         )?;
         let invalid =
             |reason: &str| plugin.invalid(REQUEST_ADDRESS, format!("{:?} {reason}", answer.address));
-        let given = settings::address(&answer.address).map_err(|_| invalid("is no address"))?;
+        let given = settings::address(&answer.address).map_err(|_| invalid("is not a valid IP address"))?;
         if self
             .lock()
             .sandboxes
@@ -160,18 +157,19 @@ impl Networks {
             .flat_map(crate::networks::addresses_of)
             .any(|used| used.address == given && holder.ends_with(used.network.as_str()))
         {
-            // It must not be released: another container has it.
-            return Err(invalid("is in use already"));
+            // Do not register a release, because the address belongs to another container.
+            return Err(invalid("is already in use"));
         }
         let release = json!({ "PoolID": pool.id, "Address": given });
         self.pending_cleanups().register(holder, plugin, Kind::Ipam, "IpamDriver.ReleaseAddress", release)?;
         match pool.subnet.contains(given) && wanted.is_none_or(|wanted| wanted == given) {
             true => Ok(given),
-            false => Err(invalid(&format!("is not the address that was asked for in {}", pool.subnet))),
+            false => Err(invalid(&format!("is not the requested address in {}", pool.subnet))),
         }
     }
 
-    /// The attachment with addresses from the network's plug-in, if it has one. After an error the endpoint has to be settled.
+    /// Returns `wanted` with addresses from the network's IPAM plugin, if it has one. On error, the caller
+    /// must call `settle_endpoint`.
     pub(crate) fn lease_addresses(&self, sandbox: &SandboxId, wanted: &Attachment) -> Result<Attachment> {
         let mut attachment = wanted.clone();
         let network = find(&self.lock(), &wanted.network).map(|local| local.network.clone());
@@ -183,7 +181,7 @@ impl Networks {
         let lost = || {
             plugin.invalid(
                 REQUEST_ADDRESS,
-                format!("the pools of network {} are not on record", network.spec.name),
+                format!("no address pools are recorded for network {}", network.spec.name),
             )
         };
         let leased: LeasedPools =
@@ -211,7 +209,7 @@ impl Networks {
         Ok(attachment)
     }
 
-    /// Tells a plug-in that has forgotten a pool what is taken in it.
+    /// Replays the requests for a pool and its allocated addresses to a plugin that has lost its state.
     fn replay(
         &self,
         plugin: &Plugin,

@@ -1,8 +1,7 @@
-//! Echoes: answers of another node's *kernel* (ICMP echo, RFC 792 and RFC 4443), which also come if its
-//! daemon is dead.
+//! ICMP echo probes (RFC 792, RFC 4443), which a node's kernel answers even if its daemon is down.
 //!
-//! They distinguish a node that is dead or cut off from one whose daemon was killed but whose containers
-//! still run.
+//! They distinguish a node that is down or partitioned from one whose daemon was killed but whose containers
+//! are still running.
 
 use gantry_model::overlay::IpFamily;
 use rustix::net::{
@@ -12,19 +11,19 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-/// ICMP types of request and reply.
+/// ICMP types for echo request and echo reply.
 const TYPES: (u8, u8) = (8, 0);
-/// The same for ICMPv6.
+/// ICMPv6 types for echo request and echo reply.
 const TYPES_6: (u8, u8) = (128, 129);
-/// The content of our requests. Other programs on this node send echo requests too.
+/// Payload that distinguishes these requests from those of other processes on the node.
 const ECHO_PAYLOAD: &[u8; 8] = b"GtyEcho1";
 
-/// The socket for echoes of one node.
+/// A raw socket for ICMP echo probes.
 #[derive(Debug)]
 pub struct EchoSocket {
     socket: OwnedFd,
     family: IpFamily,
-    /// Identifies our answers. A raw socket also receives the answers to other programs.
+    /// The echo identifier, needed because a raw socket also receives replies meant for other processes.
     id: u16,
     sequence: u16,
 }
@@ -43,19 +42,18 @@ impl EchoSocket {
         Ok(Self { socket, family, id: u16::from_be_bytes(id), sequence: 0 })
     }
 
-    /// Sends a request to a node's kernel. If it cannot be sent there is no answer, which is what the probe
-    /// finds out.
+    /// Sends an echo request to `node`. A send failure simply shows up as a missing reply.
     pub fn ask(&mut self, node: IpAddr) {
         self.sequence = self.sequence.wrapping_add(1);
         let packet = request(self.family, self.id, self.sequence);
         let _ = sendto(&self.socket, &packet, SendFlags::empty(), &SocketAddr::new(node, 0));
     }
 
-    /// The address of the next node that answered, if an answer is waiting.
+    /// Returns the source address of the next pending reply, if any.
     pub fn next(&self) -> Option<IpAddr> {
         let mut buffer = [0; 128];
         loop {
-            // Larger packets are not ours, so they may be cut.
+            // Truncation is harmless, because larger packets are not replies to these probes.
             let (len, _, from) = recvfrom(&self.socket, &mut buffer[..], RecvFlags::empty()).ok()?;
             if is_answer(self.family, buffer.get(..len)?, self.id) {
                 return SocketAddr::try_from(from?).ok().map(|from| from.ip());
@@ -74,8 +72,8 @@ fn types(family: IpFamily) -> (u8, u8) {
     if family == IpFamily::V4 { TYPES } else { TYPES_6 }
 }
 
-/// A request. For ICMPv6 the kernel itself fills in the checksum, which includes the addresses (RFC 3542,
-/// 3.1).
+/// Builds an echo request. For ICMPv6, the kernel fills in the checksum, which covers the addresses (RFC
+/// 3542, section 3.1).
 fn request(family: IpFamily, id: u16, sequence: u16) -> Vec<u8> {
     let mut packet = vec![types(family).0, 0, 0, 0];
     packet.extend(id.to_be_bytes());
@@ -86,7 +84,7 @@ fn request(family: IpFamily, id: u16, sequence: u16) -> Vec<u8> {
     packet
 }
 
-/// The Internet checksum (RFC 1071) of an even number of bytes.
+/// Computes the Internet checksum (RFC 1071) of an even number of bytes.
 fn checksum(bytes: &[u8]) -> u16 {
     let mut sum: u32 =
         bytes.chunks_exact(2).map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]]))).sum();
@@ -96,8 +94,8 @@ fn checksum(bytes: &[u8]) -> u16 {
     !u16::try_from(sum).unwrap_or(0)
 }
 
-/// Whether a packet is an answer to us. Raw IPv4 sockets receive the IP header too (raw(7)); those of IPv6
-/// never do.
+/// Returns whether a packet is an echo reply for `id`. Raw IPv4 sockets include the IP header (raw(7)), while
+/// IPv6 sockets do not.
 fn is_answer(family: IpFamily, packet: &[u8], id: u16) -> bool {
     let header = match family {
         IpFamily::V4 => packet.first().map_or(0, |first| usize::from(first & 15) * 4),

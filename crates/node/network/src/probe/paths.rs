@@ -1,5 +1,5 @@
-//! The known facts about the paths to other nodes, and the conclusions from them. Pure: the time is an
-//! argument.
+//! Derives the state of the paths to other nodes from probe results. Performs no I/O: the caller supplies the
+//! current time.
 
 use gantry_model::id::NodeId;
 use gantry_model::overlay::{MESH_POOL, MeshNode};
@@ -9,16 +9,16 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// Size of the small probe. It passes wherever IP works.
+/// Size of the small probe in bytes, chosen to fit any working IP path.
 pub const SMALL_PROBE_SIZE: u32 = 256;
-/// A packet that was heard longer ago than this no longer counts.
+/// Maximum age at which a received packet still counts.
 const WINDOW: Duration = Duration::from_millis(3500);
-/// A node that gave no sign at all for this long, although it is probed every second, is silent.
+/// Time without any response after which a node is considered silent.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(2500);
-/// A new peer is not judged before this time has passed.
+/// Time to wait before reporting problems with a new peer.
 const GRACE_PERIOD: Duration = Duration::from_secs(4);
 
-/// Sizes between small and full, to find the largest one that passes.
+/// Returns the intermediate probe sizes below `full`, used to estimate the path MTU.
 pub fn probe_sizes(full: u32) -> impl Iterator<Item = u32> {
     [
         512, 576, 900, 1000, 1100, 1150, 1200, 1230, 1250, 1280, 1300, 1330, 1350, 1380, 1400, 1420, 1440,
@@ -38,39 +38,39 @@ pub enum Direction {
     Incoming,
 }
 
-/// Which packets a path carries.
+/// The health of the path between two nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PathState {
     /// Not known yet.
     Pending,
-    /// All packets.
+    /// Packets of all sizes are delivered.
     Ok,
-    /// None inside the tunnel, although the node itself answers.
+    /// The node responds, but no packets get through the tunnel.
     Blocked,
-    /// Small packets, but not those of full size.
+    /// Small packets are delivered, but full-size packets are not.
     MtuTooSmall {
-        /// The largest packet inside the tunnel that passed.
+        /// Size in bytes of the largest probe delivered through the tunnel.
         largest: u32,
     },
-    /// The node does not answer at all.
+    /// The node does not respond at all.
     Unreachable,
 }
 
-/// The report on one path.
+/// The probe result for one direction of the path to another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PathReport {
     /// The other node.
     pub peer: NodeId,
-    /// Its host name.
+    /// The other node's hostname.
     pub hostname: String,
-    /// Direction.
+    /// The direction that the report covers.
     pub direction: Direction,
-    /// State.
+    /// The current state of the path.
     pub state: PathState,
-    /// Since when it has had this state.
+    /// The time at which the path entered this state.
     pub since: Timestamp,
-    /// A sentence that names both nodes and the cause.
+    /// A human-readable description that names both nodes and the cause.
     pub detail: String,
 }
 
@@ -78,39 +78,39 @@ pub struct PathReport {
 struct Peer {
     node: MeshNode,
     since: Instant,
-    /// When each size was last heard inside the tunnel.
+    /// Time of the last probe received through the tunnel, by size.
     heard: BTreeMap<u32, Instant>,
     control: Option<Control>,
-    /// When its kernel last answered an echo request.
+    /// Time of the last ICMP echo reply.
     echo: Option<Instant>,
-    /// The reported states, and since when.
+    /// The last reported state in each direction, and the time it was entered.
     states: HashMap<Direction, (PathState, Timestamp)>,
 }
 
 /// The content of the last control packet.
 #[derive(Debug)]
 struct Control {
-    /// When it arrived.
+    /// Arrival time.
     at: Instant,
-    /// The peer's largest size.
+    /// The peer's tunnel MTU.
     full: u32,
-    /// Since when the peer has been listening without interruption.
+    /// Start of the peer's current uninterrupted listening period.
     listening: Instant,
-    /// When the peer heard each size from us.
+    /// Time at which the peer last received a probe from this node, by size.
     heard: BTreeMap<u32, Instant>,
 }
 
-/// All paths.
+/// Probe state for all peers.
 #[derive(Debug, Default)]
 pub struct Paths {
     own: Option<MeshNode>,
     full: u32,
     peers: BTreeMap<NodeId, Peer>,
-    /// Since when this node has been listening without interruption.
+    /// Start of this node's current uninterrupted listening period.
     listening: Option<Instant>,
 }
 
-/// The largest size that was heard within the window before this moment.
+/// Returns the largest probe size received within `WINDOW` before `moment`.
 fn largest(heard: &BTreeMap<u32, Instant>, moment: Instant) -> Option<u32> {
     let fresh = heard.iter().filter(|(_, when)| moment.saturating_duration_since(**when) < WINDOW);
     fresh.map(|(size, _)| *size).max()
@@ -147,8 +147,8 @@ impl Paths {
         }
     }
 
-    /// Records a control packet: the peer's largest size, for how many milliseconds it has been listening,
-    /// and which sizes it heard how many milliseconds ago.
+    /// Records a control packet: the peer's tunnel MTU, how long it has been listening, and the size and age
+    /// of each probe it received. Times are in milliseconds.
     pub fn heard_control(
         &mut self,
         from: &NodeId,
@@ -168,20 +168,20 @@ impl Paths {
         }
     }
 
-    /// Records an answer from a node's kernel.
+    /// Records an ICMP echo reply.
     pub fn heard_echo(&mut self, address: IpAddr, now: Instant) {
         for peer in self.peers.values_mut().filter(|peer| peer.node.address == address) {
             peer.echo = Some(now);
         }
     }
 
-    /// Starts to listen, at first or after an interruption. Packets that came before were not heard.
+    /// Starts a new listening period, initially or after a stall. Earlier packets may have been missed.
     pub fn begin_listening(&mut self, now: Instant) {
         self.listening = Some(now);
     }
 
-    /// The nodes that gave no sign at all for a while. A node that never answered an echo request is not
-    /// included, because its kernel may be configured not to answer.
+    /// Returns the nodes that have not responded for `SILENCE_TIMEOUT`. Nodes that have never replied to ICMP
+    /// echo are excluded, because they may be configured to ignore it.
     pub fn silent_nodes(&self, now: Instant) -> Vec<NodeId> {
         let long_ago = |when: Instant| now.saturating_duration_since(when) >= SILENCE_TIMEOUT;
         if !self.listening.is_none_or(long_ago) {
@@ -195,36 +195,38 @@ impl Paths {
         self.peers.iter().filter(|(_, peer)| silent(peer)).map(|(id, _)| id.clone()).collect()
     }
 
-    /// What was heard from a node, for the next control packet to it.
+    /// Returns the size and age in milliseconds of recent probes from `peer`, for the next control packet.
     pub fn heard(&self, peer: &NodeId, now: Instant) -> Vec<(u32, u64)> {
         let Some(peer) = self.peers.get(peer) else { return Vec::new() };
         let ago = |when: &Instant| millis(now.saturating_duration_since(*when));
         peer.heard.iter().map(|(size, when)| (*size, ago(when))).filter(|(_, ago)| *ago < 10_000).collect()
     }
 
-    /// Whether the other node hears our small packets, but not the full-size ones.
+    /// Returns whether `peer` receives this node's small probes but not its full-size ones.
     pub fn is_narrow(&self, peer: &NodeId, now: Instant) -> bool {
         self.peers.get(peer).is_some_and(|peer| {
             matches!(self.state(peer, Direction::Outgoing, now), PathState::MtuTooSmall { .. })
         })
     }
 
-    /// For how many milliseconds this node has been listening without interruption.
+    /// Returns how long this node has been listening without interruption, in milliseconds.
     pub fn listening_for(&self, now: Instant) -> u64 {
         self.listening.map_or(0, |since| millis(now.saturating_duration_since(since)))
     }
 
-    /// What was heard is compared with the time of the last control packet, not with the present time. If a
-    /// peer's daemon dies, tunnel packets and control packets both end, one a little before the other. An end
-    /// that has just started to listen cannot prove that packets were lost.
+    /// Determines the state of a path.
+    ///
+    /// Probe ages are measured from the last control packet rather than from `now`, because probes and
+    /// control packets stop at slightly different times when a peer's daemon dies. Missing probes are
+    /// inconclusive if either end has only just started listening.
     fn state(&self, peer: &Peer, direction: Direction, now: Instant) -> PathState {
         let young = |since: Instant| now.saturating_duration_since(since) < GRACE_PERIOD;
         let begun = young(peer.since) || self.listening.is_some_and(young);
         let fresh = |control: &&Control| now.saturating_duration_since(control.at) < WINDOW;
         let Some(control) = peer.control.as_ref().filter(fresh) else {
             return match largest(&peer.heard, now) {
-                // Without control packets, nobody says what should arrive. That something arrives is the best
-                // hint.
+                // Without control packets the expected size is unknown, so treat any received probe as
+                // success.
                 Some(_) => PathState::Ok,
                 None if begun => PathState::Pending,
                 None => PathState::Unreachable,
@@ -242,7 +244,7 @@ impl Paths {
         }
     }
 
-    /// The states of all paths. `since` is the wall-clock time of the first report with that state.
+    /// Returns a report for every path. `clock` is recorded as the `since` time of paths whose state changed.
     pub fn reports(
         &mut self,
         now: Instant,
@@ -308,15 +310,19 @@ fn detail(
         PathState::Pending => format!("the path from node {from} to node {to} is being probed"),
         PathState::Ok => format!("the path from node {from} to node {to} carries packets of {full} bytes"),
         PathState::Blocked => format!(
-            "UDP port {vxlan} is blocked from node {from} to node {to}: no VXLAN packet arrives, while other packets do; open UDP port {vxlan} in the firewalls between them"
+            "UDP port {vxlan} is blocked from node {from} to node {to}: other packets arrive, but VXLAN \
+             packets do not; open UDP port {vxlan} in the firewalls between them"
         ),
         PathState::MtuTooSmall { largest } => format!(
-            "the MTU between node {from} and node {to} is too small: packets of {full} bytes do not pass the tunnel, the largest that did has {largest} bytes; the network between them must carry {} bytes, or the MTU of the nodes' links must be lowered to {}",
+            "the MTU between node {from} and node {to} is too small: the tunnel drops packets of {full} \
+             bytes, and the largest delivered was {largest} bytes; raise the MTU of the network between \
+             them to {}, or lower the MTU of the nodes' interfaces to {}",
             full + 50,
             largest + 50
         ),
         PathState::Unreachable => format!(
-            "node {} does not answer node {}: it is down or cut off, or UDP port {control} is blocked",
+            "node {} is unreachable from node {}: it is down or partitioned, or UDP port {control} is \
+             blocked",
             name(peer),
             name(own)
         ),
@@ -422,20 +428,20 @@ mod tests {
     fn a_daemon_that_dies_or_begins_is_not_called_a_blocked_port() {
         let mut test = Test::new();
         test.hear(10, &[SMALL_PROBE_SIZE, 1450]);
-        // It last heard us 900 ms before its last control packet.
+        // The peer last received a probe 900 ms before its final control packet.
         test.says(10, 60_000, &[(SMALL_PROBE_SIZE, 900), (1450, 900)]);
         let just_before = test.at(13) + Duration::from_millis(499);
         let reports = test.paths.reports(just_before, Timestamp::UNIX_EPOCH, 4789, 7946);
         assert_eq!([reports[0].state, reports[1].state], [PathState::Ok; 2]);
         assert_eq!(test.states(14), [PathState::Unreachable; 2]);
-        // It is back, but has heard nothing yet, and nobody has heard its tunnel.
+        // The peer is back, but neither side has received a tunnel probe yet.
         test.says(20, 100, &[]);
         assert_eq!(test.states(20), [PathState::Pending; 2]);
         test.says(23, 3_100, &[]);
         assert_eq!(test.states(23), [PathState::Pending; 2]);
         test.says(25, 5_100, &[]);
         assert_eq!(test.states(25), [PathState::Blocked; 2]);
-        // This node itself did not listen for a while, so it knows nothing.
+        // This node stalled, so its earlier results are inconclusive.
         test.paths.begin_listening(test.at(40));
         assert_eq!(test.states(41), [PathState::Pending; 2]);
         assert_eq!(test.states(45), [PathState::Unreachable; 2]);

@@ -1,15 +1,15 @@
-//! The addresses of each name, as seen from one sandbox. Pure.
+//! Name resolution from the point of view of a sandbox. Performs no I/O.
 
 use super::protocol::{EndpointNames, SandboxNames, Zone, ZoneChange};
 use gantry_model::id::{NetworkId, SandboxId};
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 
-/// All names.
+/// The resolver's database of sandbox and cluster names.
 #[derive(Debug, Default)]
 pub struct Names {
     sandboxes: HashMap<SandboxId, SandboxNames>,
-    /// The addresses of this node's sandboxes: by network, name and sandbox.
+    /// Addresses of local sandboxes, keyed by network, name and sandbox.
     local: HashMap<NetworkId, HashMap<String, BTreeMap<SandboxId, Vec<IpAddr>>>>,
     reverse: HashMap<NetworkId, HashMap<IpAddr, String>>,
     cluster: BTreeMap<NetworkId, Zone>,
@@ -21,7 +21,7 @@ pub struct Names {
 pub enum Lookup {
     /// The addresses of the name. The list may be empty (a service without tasks).
     Addresses(Vec<IpAddr>),
-    /// The name is not one of ours.
+    /// The name does not belong to a container or service visible to the sandbox.
     Unknown,
 }
 
@@ -47,7 +47,7 @@ impl Names {
         self.sandboxes.insert(sandbox.id.clone(), sandbox);
     }
 
-    /// Forgets a sandbox.
+    /// Removes a sandbox and its names.
     pub fn remove(&mut self, id: &SandboxId) {
         let Some(sandbox) = self.sandboxes.remove(id) else { return };
         for place in &sandbox.networks {
@@ -89,18 +89,18 @@ impl Names {
         }
     }
 
-    /// Ids of all sandboxes.
+    /// Returns the IDs of all sandboxes.
     pub fn sandboxes(&self) -> Vec<SandboxId> {
         self.sandboxes.keys().cloned().collect()
     }
 
-    /// One sandbox.
+    /// Returns a sandbox's DNS configuration, if it is registered.
     pub fn sandbox(&self, id: &SandboxId) -> Option<&SandboxNames> {
         self.sandboxes.get(id)
     }
 
-    /// Looks up a name for a sandbox: in each of its networks in order, then as `NAME.NETWORK`. Several
-    /// addresses are returned in a different order each time.
+    /// Resolves a name for a sandbox. Each of its networks is tried in order, matching link aliases, plain
+    /// names and `NAME.NETWORK`. Multiple addresses are rotated on each call.
     pub fn lookup(&mut self, sandbox: &SandboxId, name: &str) -> Lookup {
         let name = name.trim_end_matches('.').to_ascii_lowercase();
         let Some(from) = self.sandboxes.get(sandbox) else { return Lookup::Unknown };
@@ -127,8 +127,8 @@ impl Names {
         Lookup::Addresses(addresses)
     }
 
-    /// The sandbox's own addresses, if it is the only task of a service with this alias. Programs listen at their own
-    /// names, and nobody can listen at a virtual address.
+    /// Returns the sandbox's own addresses if it is the only task of a service with this alias. Applications
+    /// often bind to their own name, which would fail if it resolved to a virtual IP.
     fn own(&self, place: &EndpointNames, name: &str) -> Option<Vec<IpAddr>> {
         let is_called = place.names.iter().any(|own| own.eq_ignore_ascii_case(name));
         let tasks = self.cluster.get(&place.network)?.names.get(&format!("tasks.{name}"))?;
@@ -138,9 +138,8 @@ impl Names {
     fn in_network(&self, network: &NetworkId, name: &str) -> Option<Vec<IpAddr>> {
         let cluster = self.cluster.get(network).and_then(|zone| zone.names.get(name));
         let local = self.local.get(network).and_then(|names| names.get(name));
-        // The cluster's answer for a name is complete: a service's virtual address must not be mixed with the
-        // addresses of its containers here. But a container of this node is known here before the cluster
-        // knows it.
+        // Cluster records take precedence, so that a service's virtual IP is not mixed with its local
+        // containers' addresses. Local records cover containers that the cluster does not know about yet.
         match (cluster, local) {
             (Some(cluster), _) => Some(cluster.clone()),
             (None, Some(local)) => {
@@ -152,7 +151,7 @@ impl Names {
         }
     }
 
-    /// The name of an address in one of a sandbox's networks.
+    /// Performs a reverse lookup of `address` on the sandbox's networks.
     pub fn reverse(&self, sandbox: &SandboxId, address: IpAddr) -> Option<String> {
         let from = self.sandboxes.get(sandbox)?;
         from.networks.iter().find_map(|place| {
@@ -197,7 +196,7 @@ mod tests {
         IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 0, u16::from(last)])
     }
 
-    /// The last bytes of the addresses, which are the same in both families.
+    /// Returns the last byte of each address, which is the same for IPv4 and IPv6.
     fn addresses(lookup: Lookup) -> Vec<u8> {
         match lookup {
             Lookup::Addresses(all) => {

@@ -1,4 +1,4 @@
-//! The requests of the daemon to the resolver.
+//! The control protocol between the daemon and the resolver.
 
 use gantry_helper::Identity;
 use gantry_model::id::{NetworkId, SandboxId};
@@ -6,82 +6,82 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// The resolver among the helper processes. Raise the last part of the version with every change of requests or
-/// behaviour.
+/// The resolver's helper process identity. Increment the version suffix whenever the protocol or behavior
+/// changes.
 pub const IDENTITY: Identity =
     Identity { name: "resolver", version: concat!(env!("CARGO_PKG_VERSION"), "-5") };
 
-/// A request of the daemon.
+/// A request from the daemon to the resolver.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Request {
-    /// Asks which sandboxes are served.
+    /// Lists the sandboxes being served.
     Sandboxes,
-    /// Serves a sandbox, with its UDP and TCP socket. Without sockets, it updates the data of a known
+    /// Starts serving a sandbox on the attached UDP and TCP sockets. Without sockets, updates an existing
     /// sandbox.
     Add(SandboxNames),
     /// Stops serving a sandbox.
     Remove(SandboxId),
-    /// Replaces the names of all cluster networks, by network id.
+    /// Replaces all cluster zones, keyed by network ID.
     Cluster(BTreeMap<NetworkId, Zone>),
-    /// Changes the names that were sent before; `None` means that the network was removed.
+    /// Updates cluster zones incrementally. `None` removes a network's zone.
     Change(BTreeMap<NetworkId, Option<ZoneChange>>),
 }
 
-/// A reply of the resolver.
+/// A reply from the resolver.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Reply {
-    /// Answer to [`Request::Sandboxes`]: their ids.
+    /// The sandbox IDs requested by [`Request::Sandboxes`].
     Sandboxes(Vec<SandboxId>),
-    /// The request was carried out.
+    /// The request succeeded.
     Done,
     /// The request failed.
     Failed(Failure),
 }
 
-/// Why a request failed.
+/// An error reported by the resolver.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Failure {
     /// The error message.
     pub message: String,
 }
 
-/// The names of one sandbox.
+/// The DNS configuration of one sandbox.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SandboxNames {
-    /// The sandbox's id.
+    /// The sandbox ID.
     pub id: SandboxId,
-    /// Its networks, in the order of lookups.
+    /// The sandbox's endpoints, in lookup order.
     pub networks: Vec<EndpointNames>,
-    /// Servers to forward to.
+    /// Upstream servers for all other names.
     pub servers: Vec<IpAddr>,
 }
 
 /// A sandbox's endpoint in a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointNames {
-    /// Network id.
+    /// The network ID.
     pub network: NetworkId,
-    /// Network name.
+    /// The network name, which also serves as a DNS suffix.
     pub network_name: String,
-    /// Addresses of both families.
+    /// The endpoint's IPv4 and IPv6 addresses.
     pub addresses: Vec<IpAddr>,
-    /// Its names. The first one is for reverse lookups.
+    /// The endpoint's DNS names. Reverse lookups return the first one.
     pub names: Vec<String>,
-    /// Names for other containers that only this sandbox uses, in lower case.
+    /// Lowercase link aliases visible only to this sandbox, mapped to their target containers.
     #[serde(default)]
     pub links: BTreeMap<String, String>,
 }
 
-/// The names of one cluster network.
+/// The DNS records of one cluster network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Zone {
-    /// Addresses by name, in lower case.
+    /// Forward records, keyed by lowercase name.
     pub names: BTreeMap<String, Vec<IpAddr>>,
-    /// Name by address.
+    /// Reverse records, keyed by address.
     pub reverse: BTreeMap<IpAddr, String>,
 }
 
-/// The difference between the names of two states of a network. `None` removes an entry.
+/// An incremental update to a [`Zone`]. `None` removes an entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZoneChange {
     names: BTreeMap<String, Option<Vec<IpAddr>>>,
@@ -89,12 +89,12 @@ pub struct ZoneChange {
 }
 
 impl ZoneChange {
-    /// The difference between two zones.
+    /// Computes the change from `old` to `new`.
     pub fn between(old: &Zone, new: &Zone) -> Self {
         Self { names: differing(&old.names, &new.names), reverse: differing(&old.reverse, &new.reverse) }
     }
 
-    /// Applies the difference.
+    /// Applies the change to `zone`.
     pub fn apply(self, zone: &mut Zone) {
         replace(&mut zone.names, self.names);
         replace(&mut zone.reverse, self.reverse);

@@ -1,4 +1,4 @@
-//! The resolver's sockets: they receive queries, answer those for known names, and forward the others.
+//! The DNS server, which answers queries for known names and forwards the rest upstream.
 
 use super::names::{Lookup, Names};
 use super::protocol::{SandboxNames, Zone, ZoneChange};
@@ -19,14 +19,14 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// Names of containers and services change. A client that asks again after a second gets the new answer.
+/// Record TTL in seconds, kept short because container and service addresses change.
 const TTL: u32 = 1;
-/// How long to wait for one server before the next one is asked.
+/// Timeout for one upstream server before trying the next.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// An idle TCP connection is closed after this time.
+/// Timeout after which an idle TCP connection is closed.
 const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many queries of one sandbox are answered at the same time. Others wait (for UDP, the socket's buffer
-/// drops them).
+/// Maximum number of concurrent queries per sandbox. Further queries wait, and UDP queries are dropped once
+/// the socket buffer fills.
 const QUERY_CONCURRENCY: usize = 256;
 
 /// The resolver's state.
@@ -92,7 +92,7 @@ impl Server {
     }
 }
 
-/// The data for the tasks that serve one sandbox.
+/// State shared by the tasks that serve one sandbox.
 #[derive(Clone)]
 struct QueryContext {
     id: SandboxId,
@@ -107,7 +107,7 @@ async fn serve_udp(socket: Arc<UdpSocket>, asked: QueryContext, token: Cancellat
             () = token.cancelled() => return,
             received = socket.recv_from(&mut buffer) => received,
         };
-        // The error belongs to an earlier answer (ICMP), not to the socket.
+        // This is an ICMP error caused by an earlier response. The socket is still usable.
         let Ok((len, from)) = received else { continue };
         let Ok(slot) = asked.slots.clone().acquire_owned().await else { return };
         let (question, asked, socket, token) =
@@ -117,7 +117,7 @@ async fn serve_udp(socket: Arc<UdpSocket>, asked: QueryContext, token: Cancellat
             tokio::select! {
                 () = token.cancelled() => {}
                 answer = asked.answer(&question, QueryTransport::Udp) => if let Some(answer) = answer {
-                    // If the client is gone, it needs no answer.
+                    // Ignore errors, since the client may be gone.
                     let _ = socket.send_to(&answer, from).await;
                 }
             }
@@ -132,7 +132,7 @@ async fn serve_tcp(listener: TcpListener, asked: QueryContext, token: Cancellati
             accepted = listener.accept() => accepted,
         };
         let Ok((stream, _)) = accepted else {
-            // Probably there are no free descriptors. This gives others some time to close theirs.
+            // Probably out of file descriptors. Back off until some are closed.
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
@@ -142,7 +142,7 @@ async fn serve_tcp(listener: TcpListener, asked: QueryContext, token: Cancellati
             let _slot = slot;
             tokio::select! {
                 () = token.cancelled() => {}
-                // After an error, closing the connection is all that can be done.
+                // On error, just close the connection.
                 _ = talk_tcp(stream, &asked) => {}
             }
         });
@@ -165,7 +165,7 @@ async fn read_tcp(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
 }
 
 async fn write_tcp(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
-    let len = u16::try_from(message.len()).map_err(|_| io::Error::other("answer too long"))?;
+    let len = u16::try_from(message.len()).map_err(|_| io::Error::other("DNS message too long"))?;
     let mut bytes = len.to_be_bytes().to_vec();
     bytes.extend_from_slice(message);
     stream.write_all(&bytes).await
@@ -178,7 +178,7 @@ enum QueryTransport {
 }
 
 impl QueryContext {
-    /// Answers a query; `None` if it deserves no answer.
+    /// Builds the response to a query, or returns `None` if the message should be ignored.
     async fn answer(&self, bytes: &[u8], carrier: QueryTransport) -> Option<Vec<u8>> {
         let Ok(question) = Message::from_vec(bytes) else {
             let id = u16::from_be_bytes([*bytes.first()?, *bytes.get(1)?]);
@@ -204,7 +204,7 @@ impl QueryContext {
         }
     }
 
-    /// The answer from our own names; `None` if the name is not ours.
+    /// Answers a query from local records, or returns `None` if the name is unknown.
     fn own(&self, query: &Query) -> Option<Vec<Record>> {
         if query.query_class() != DNSClass::IN {
             return None;
@@ -218,8 +218,8 @@ impl QueryContext {
         }
         match self.names.lock().lookup(&self.id, &name.to_ascii()) {
             Lookup::Unknown => None,
-            // A known name without such records gets an empty answer, so that a query for `web` in the other
-            // family does not go to the internet.
+            // A known name with no records of this type gets an empty response, so that, for example, an AAAA
+            // query for `web` is not forwarded upstream.
             Lookup::Addresses(addresses) => {
                 let asked = query.query_type();
                 let data = addresses.into_iter().filter_map(|address| match address {
@@ -237,7 +237,8 @@ impl QueryContext {
     }
 }
 
-/// The address of a name in the reverse tree: four numbers (RFC 1035, 3.5), or 32 hex digits (RFC 3596, 2.5).
+/// Parses a reverse lookup name under `in-addr.arpa` (RFC 1035, section 3.5) or `ip6.arpa` (RFC 3596, section
+/// 2.5).
 fn arpa_address(name: &Name) -> Option<IpAddr> {
     let text = name.to_ascii().to_ascii_lowercase();
     let text = text.trim_end_matches('.');
@@ -273,7 +274,8 @@ fn reply(question: &Message, code: ResponseCode, answers: Vec<Record>) -> Messag
     reply
 }
 
-/// Encodes an answer. Over UDP it contains only as many records as fit, and is marked as truncated.
+/// Encodes a response. If it is too large for the transport, excess records are dropped and the TC bit is
+/// set.
 fn encode(message: &Message, carrier: QueryTransport) -> Option<Vec<u8>> {
     let limit = match (carrier, &message.edns) {
         (QueryTransport::Tcp, _) => usize::from(u16::MAX),
@@ -293,8 +295,8 @@ fn encode(message: &Message, carrier: QueryTransport) -> Option<Vec<u8>> {
     short.to_vec().ok()
 }
 
-/// Asks the servers one after the other. The query is sent on unchanged except for its id, which strangers
-/// must not be able to guess.
+/// Forwards a query to each upstream server in turn until one responds. Only the ID is changed, to a random
+/// value that resists spoofing.
 async fn forward(question: &[u8], servers: &[IpAddr], carrier: QueryTransport) -> Option<Vec<u8>> {
     for server in servers {
         let mut sent = question.to_vec();
@@ -313,8 +315,8 @@ async fn forward(question: &[u8], servers: &[IpAddr], carrier: QueryTransport) -
                 answer.get_mut(..2)?.copy_from_slice(question.get(..2)?);
                 return Some(answer);
             }
-            Ok(Err(error)) => tracing::debug!(%address, %error, "a DNS server failed"),
-            Err(_) => tracing::debug!(%address, "a DNS server did not answer"),
+            Ok(Err(error)) => tracing::debug!(%address, %error, "upstream DNS query failed"),
+            Err(_) => tracing::debug!(%address, "upstream DNS query timed out"),
         }
     }
     None
@@ -343,11 +345,11 @@ async fn ask_tcp(question: &[u8], server: SocketAddr) -> io::Result<Vec<u8>> {
     if is_answer(question, &answer) {
         Ok(answer)
     } else {
-        Err(io::Error::other("the answer is not to the question"))
+        Err(io::Error::other("the response does not match the query"))
     }
 }
 
-/// Whether this is a response with the same id.
+/// Returns whether `answer` is a response with the same ID as `question`.
 fn is_answer(question: &[u8], answer: &[u8]) -> bool {
     answer.len() >= 12 && answer[..2] == question[..2] && answer[2] & 0x80 != 0
 }

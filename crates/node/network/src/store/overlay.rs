@@ -1,10 +1,11 @@
-//! The cluster's last state on this node's disk, from which the node starts again without a manager.
+//! Persists the latest cluster state, so that the node can restart without a manager.
 //!
-//! `overlay.json` holds a whole state, and `overlay.log` a line for each change of members since then. So one more service costs the same
-//! however many there are. When the log is as long as the whole state, that is written again and names a new log.
+//! `overlay.json` holds a snapshot, and `overlay.log` holds one line per subsequent membership change, so the
+//! cost of adding a service does not depend on the number of services. When the log grows as large as the
+//! snapshot, a new snapshot and log are written.
 //!
-//! Nobody waits until a line is on the disk. Lines are lost only with the machine, and then no container is left that could notice
-//! an older state before the agent brings the last one.
+//! Log writes are not synced. They can only be lost in a machine crash, which leaves no containers that could
+//! observe the older state before the agent fetches the latest one.
 
 use super::{Durability, file, read, remove, write};
 use crate::error::Result;
@@ -18,37 +19,37 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// A log that is shorter than this never causes a new whole file.
+/// Minimum log size that triggers a new snapshot.
 const MIN_COMPACTION_BYTES: u64 = 64 << 10;
 
 #[derive(Serialize, Deserialize)]
 struct Snapshot<S> {
     state: S,
-    /// The first line of the log that belongs to it. Releases without a log leave it out.
+    /// The ID on the first line of this snapshot's log. Omitted by releases that predate the log.
     #[serde(default)]
     log: String,
 }
 
-/// The two files.
+/// The snapshot and log files.
 #[derive(Debug)]
 pub(crate) struct SavedOverlay {
     whole: PathBuf,
     log: PathBuf,
-    /// What they say, if that is known.
+    /// The state currently on disk, if known.
     written: Mutex<Option<PersistedState>>,
 }
 
 #[derive(Debug)]
 struct PersistedState {
     state: OverlayState,
-    /// `None` if another process has written the log, whose last line may be torn.
+    /// The open log, or `None` if a previous process wrote it and its last line may be torn.
     log: Option<Log>,
 }
 
 #[derive(Debug)]
 struct Log {
     file: File,
-    /// How many more bytes it may get.
+    /// Bytes that can be appended before a new snapshot is due.
     remaining: u64,
 }
 
@@ -61,7 +62,7 @@ impl SavedOverlay {
         self.written.lock()
     }
 
-    /// The last state that was kept.
+    /// Loads the most recently saved state, if any.
     pub fn load(&self) -> Result<Option<OverlayState>> {
         let Some(Snapshot { state, log }) = read(&self.whole)? else { return Ok(None) };
         let bytes = match fs::read(&self.log) {
@@ -77,7 +78,7 @@ impl SavedOverlay {
         Ok(state)
     }
 
-    /// Saves a state. If it is the saved one, this works on a full disk, too.
+    /// Saves `state`. Nothing is written if it is unchanged, so that case succeeds even on a full disk.
     pub fn keep(&self, state: &OverlayState) -> Result<()> {
         let mut written = self.lock();
         if written.as_ref().is_some_and(|written| written.state == *state) {
@@ -94,7 +95,7 @@ impl SavedOverlay {
         let name = random_hex()?;
         write(&self.whole, Snapshot { state, log: name.clone() }, Durability::Disk)?;
         let remaining =
-            fs::metadata(&self.whole).map_err(file("look at", &self.whole))?.len().max(MIN_COMPACTION_BYTES);
+            fs::metadata(&self.whole).map_err(file("stat", &self.whole))?.len().max(MIN_COMPACTION_BYTES);
         let log = File::create(&self.log).and_then(|mut log| writeln!(log, "{name}").map(|()| log));
         Ok(Log { file: log.map_err(file("write", &self.log))?, remaining })
     }
@@ -107,17 +108,18 @@ impl SavedOverlay {
 }
 
 impl Log {
-    /// Adds the line that leads from one state to the next. `None` if the log can't take it.
+    /// Appends the change from `old` to `new`. Returns `None` if a new snapshot is needed instead.
     fn append(mut self, old: OverlayState, new: &OverlayState) -> Option<Self> {
         let change = OverlayChange::between(Some(&old), Some(new));
-        // A release without the log reads only the whole state. It would delete the bridge of a network that is missing there.
+        // Older releases only read the snapshot, and would delete the bridge of any network missing from it.
         if !matches!(&change, OverlayChange::Parts { networks, .. } if *networks == ListChange::default()) {
             return None;
         }
         let mut line = serde_json::to_vec(&change).ok()?;
         line.push(b'\n');
         self.remaining = self.remaining.checked_sub(line.len() as u64)?;
-        // A change fits only sorted lists, and nothing else in this crate needs that order.
+        // Changes only apply correctly to sorted lists, which this crate does not enforce, so verify the
+        // result.
         let mut result = Some(old);
         change.apply(&mut result);
         (result.as_ref() == Some(new) && self.file.write_all(&line).is_ok()).then_some(self)

@@ -59,7 +59,7 @@ fn a_network_chooses_the_address_that_the_outside_sees() {
         ..network("mail", "")
     };
     let refusal = node.networks().create(with("fd00::1".into())).expect_err("the other family");
-    assert!(refusal.to_string().contains("is no IPv4 address"), "{refusal}");
+    assert!(refusal.to_string().contains("is not a valid IPv4 host address"), "{refusal}");
     node.networks().create(with(second.to_string())).expect("a network");
     let _outside = serve_in(&world.client, 80, "outside");
     for (number, network, seen) in [(1, "mail", second), (2, "bridge", node.address)] {
@@ -226,7 +226,7 @@ fn a_port_at_a_loopback_address_is_for_the_node_alone() {
     assert!(of_neighbour.is_err(), "{of_neighbour:?}");
 }
 
-/// A DNS server that answers one question, with 1.2.3.4.
+/// Starts a DNS server that answers a single query with 1.2.3.4.
 fn answer_once(socket: UdpSocket) -> std::thread::JoinHandle<()> {
     std::thread::spawn(move || {
         let mut buffer = [0; 2048];
@@ -272,7 +272,7 @@ fn names_are_answered_inside_and_others_forwarded() {
     node.networks().create(network("app", "")).expect("create");
     let mut wanted = spec(1, "web", "app");
     wanted.networks[0].names = vec!["alias".into()];
-    // The upstream server is the client outside.
+    // The external client acts as the upstream server.
     wanted.dns.servers = vec![CLIENT.into()];
     let web = node.networks().create_sandbox(wanted).expect("create");
     let db = node.container(2, "db", "app");
@@ -306,7 +306,7 @@ fn names_are_answered_inside_and_others_forwarded() {
     assert_eq!(look("example.org", 1), (0, vec![vec![1, 2, 3, 4]]));
     answering.join().expect("asked");
 
-    // The sandbox itself may take port 53.
+    // The container can still bind port 53.
     within(&web, || UdpSocket::bind("0.0.0.0:53").map(drop)).expect("port 53 is free inside");
     node.networks().remove_sandbox(&db.id).expect("remove");
     // Now the query goes to the upstream server, which is gone.
@@ -400,7 +400,7 @@ fn all_goes_on_after_the_daemon_died() {
     let web = node.networks().create_sandbox(wanted).expect("create");
     let db = node.container(2, "db", "app");
     let _server = serve(&web.netns, 80, "web");
-    // As after `kill -9`: there is no shutdown, and the next daemon opens the same folders.
+    // Simulate `kill -9`: skip the shutdown and reopen the same directories.
     let config = node.config();
     drop(node.networks.take());
     let server = (Ipv4Addr::new(127, 0, 0, 11), 53);
@@ -409,7 +409,7 @@ fn all_goes_on_after_the_daemon_died() {
         [address(&db).octets().to_vec()]
     );
     assert!(inside(&world.client, || ask_tcp((node_address(1), 8080))).is_ok(), "ports go on");
-    // A killed creation can leave a namespace without a record, and a record without a namespace.
+    // A crash during creation can leave a namespace without a record, or a record without a namespace.
     let run = config.run_dir.clone();
     gantry_linux::netns::NetNs::create(&run.join("netns").join(id(9).as_str()), || ()).expect("leftover");
     let record =
@@ -461,7 +461,7 @@ fn a_dead_resolver_is_started_again() {
     });
 }
 
-/// So no question meets a closed port.
+/// Socket handover ensures that no query hits a closed port.
 #[test]
 fn a_resolver_of_another_version_leaves_its_sockets_to_its_successor() {
     let mut world = World::new(1);
@@ -628,7 +628,7 @@ fn the_table_of_a_node_reads_as_documented() {
     let web = address(&node.networks().create_sandbox(wanted).expect("create")).to_string();
     let gateway = node.networks().inspect("bridge").expect("bridge").spec.ipam.config[0].subnet.clone();
     let expected = include_str!("node_table.nft").replace("WEB", &web).replace("BRIDGE", &gateway);
-    // Networks are sorted by their random ids, so the order of lines is ignored.
+    // Networks are sorted by their random IDs, so ignore the line order.
     let lines = |text: &str| {
         let mut lines: Vec<String> =
             text.lines().map(|line| line.trim().to_owned()).filter(|line| !line.is_empty()).collect();
@@ -675,7 +675,7 @@ fn a_macvlan_container_is_on_the_network_of_its_parent() {
     assert!(node.networks().create(orphan).expect_err("no such link").to_string().contains("nic9"));
 }
 
-/// A bridge that the user made is used and kept. An unfinished one of a killed process is removed.
+/// A user-created bridge is reused and kept, while a temporary bridge left by a crash is removed.
 #[test]
 fn a_bridge_is_removed_only_by_whom_it_belongs_to() {
     let mut world = World::new(1);

@@ -1,8 +1,8 @@
-//! If the daemon is killed at any moment, the next one finds everything that it left. Needs root.
+//! Crash recovery tests. Needs root.
 //!
-//! A child process (this test executable again) creates, connects and removes sandboxes in a node's namespace
-//! until it is killed. Then the network layer is opened with the same folders. Everything must work, and
-//! nothing may be left at the end.
+//! A child process (this test executable) creates, connects and removes sandboxes in a node's namespace until
+//! it is killed. The network layer is then reopened with the same directories, and must work without leaking
+//! anything.
 
 use crate::world::*;
 use gantry_linux::netlink::Socket;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const DIR: &str = "GTY_CRASH_DIR";
 
-/// The code of the child process. Without the variable, this test does nothing.
+/// Entry point for the child process. Does nothing unless `GTY_CRASH_DIR` is set.
 #[test]
 fn child() {
     let Some(dir) = std::env::var_os(DIR) else { return };
@@ -61,7 +61,7 @@ fn a_kill_at_any_moment_leaves_nothing_unknown() {
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         let mut child = inside(&node.netns, || command.spawn()).expect("start the child");
-        // This does not wait for a condition. The time of death is the parameter of the test.
+        // The sleep is deliberate: it varies the moment at which the child is killed.
         std::thread::sleep(Duration::from_millis(30 + round * 23 % 170));
         assert!(child.try_wait().expect("ask").is_none(), "the child failed by itself in round {round}");
         child.kill().expect("kill");

@@ -1,4 +1,4 @@
-//! The networking checks find no problem with this machine's kernel, and report a taken port. Needs root.
+//! Checks that the diagnostics pass on this machine's kernel and detect a port that is in use. Needs root.
 
 use crate::world::*;
 use gantry_network::doctor::{Level, Scope, checks_of};

@@ -203,7 +203,10 @@ fn a_container_without_ipv6_publishes_nothing_there() {
     node.networks().remove_sandbox(&web.id).expect("remove");
     wanted.publish = vec![port(Some(Ipv6Addr::LOCALHOST.into()), 8080)];
     let error = node.networks().create_sandbox(wanted).expect_err("nothing could answer").to_string();
-    assert!(error.contains("can't be published at ::1: the container has no IPv6 address"), "{error}");
+    assert!(
+        error.contains("cannot publish port") && error.contains("on ::1: the container has no IPv6 address"),
+        "{error}"
+    );
     // In another network the container has an address, and the port moves there.
     node.networks().create(both("one")).expect("create");
     let mut wanted = spec(2, "web", "one");
@@ -217,8 +220,7 @@ fn a_container_without_ipv6_publishes_nothing_there() {
     assert_eq!(left.iter().map(|port| port.host_ip.to_string()).collect::<Vec<_>>(), ["0.0.0.0"]);
 }
 
-/// Files, tables and containers of the version in which an endpoint had only one address, and the table was
-/// for IPv4 alone.
+/// Upgrades from the version that had one address per endpoint and an IPv4-only table.
 #[test]
 fn what_an_earlier_version_left_is_taken_over() {
     let mut world = World::open(1);
@@ -249,7 +251,7 @@ fn what_an_earlier_version_left_is_taken_over() {
     assert!(inside(&world.client, || ask_tcp((node.address, 8080))).is_ok(), "the port goes on");
 }
 
-/// The setting can be changed at any start. A container that runs keeps what it has.
+/// The setting can change on any restart, and running containers keep their addresses.
 #[test]
 fn the_default_bridge_gets_ipv6_and_loses_it_by_a_setting() {
     let mut world = World::open(1);

@@ -1,4 +1,4 @@
-//! What containers and their clients keep while others come and go, in private namespaces. Needs root.
+//! Checks that containers stay reachable while other containers are created and removed. Needs root.
 
 use crate::world::*;
 use gantry_linux::netlink::Socket;
@@ -10,7 +10,7 @@ use gantry_network::{Attachment, PortSpec, SandboxSpec};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
-/// Waits until only so many containers have a link. Links are deleted a moment after their sandboxes.
+/// Waits until only `count` containers have a link. Links are deleted shortly after their sandboxes.
 fn await_containers(node: &Node, count: usize) {
     let mut socket = inside(&node.netns, Socket::route).expect("socket");
     until("the links of the others are gone", Duration::from_secs(5), || {
@@ -29,7 +29,7 @@ fn a_container_is_reached_at_once_by_an_address_that_did_not_answer() {
     node.networks().remove_sandbox(&id(1)).expect("removed");
     await_containers(node, 1);
     let asked = Instant::now();
-    // The kernel looks for the address now, and again after a second. Meanwhile it keeps all packets for it.
+    // Trigger ARP resolution. The kernel retries after a second and queues packets in the meantime.
     inside(&node.netns, || {
         let socket = std::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).expect("socket");
         socket.send_to(b"anybody?", (gone, 9)).expect("sent");
@@ -77,7 +77,7 @@ fn others_leave(world: &World) {
     for n in &others {
         node.container(*n, &format!("other-{n}"), "bridge");
     }
-    // From now on the container knows the hardware address of its gateway.
+    // Populate the container's ARP cache with the gateway's MAC address.
     within(&stays, || ask_tcp((CLIENT, 80))).expect("the outside answers");
     for n in others {
         node.networks().remove_sandbox(&id(n)).expect("removed");
@@ -86,14 +86,14 @@ fn others_leave(world: &World) {
     within(&stays, || ask_tcp((CLIENT, 80))).expect("the outside answers still");
 }
 
-/// The specification of a container that gets this address if it is free.
+/// Builds a spec for a container that prefers the address `last`.
 fn successor(n: u32, name: &str, network: &str, last: IpAddr) -> SandboxSpec {
     let mut spec = spec(n, name, network);
     spec.networks[0].last = vec![last];
     spec
 }
 
-/// Replaces a container whose namespace somebody holds on to, such as a program of another container.
+/// Replaces a container whose namespace is kept alive, as it would be by another container's process.
 fn replace_while_held(world: &mut World, network: &str) {
     let node = world.node(1);
     let old = node.container(1, "old", network);
@@ -103,7 +103,7 @@ fn replace_while_held(world: &mut World, network: &str) {
     let ask = || within(&neighbour, || ask_tcp((address(&old), 80))).expect("it is reached");
     assert!(ask().starts_with("old "));
     node.networks().remove_sandbox(&id(1)).expect("removed");
-    // The next daemon does not know either who had the address.
+    // A restarted daemon does not know the address's previous owner either.
     world.nodes[0].open();
     let node = world.node(1);
     let spec = successor(3, "new", network, address(&old).into());
@@ -130,7 +130,7 @@ fn a_removed_container_leaves_its_place_at_a_parent_link() {
     replace_while_held(&mut world, "lan");
 }
 
-/// Programs answer datagrams from the address with the default route.
+/// UDP replies use the source address of the default route.
 #[test]
 fn datagrams_reach_a_container_in_several_networks() {
     let world = World::open(1);
@@ -155,7 +155,7 @@ fn datagrams_reach_a_container_in_several_networks() {
         let _server = serve(&echo.netns, 80, "echo");
         let ask = || inside(&world.client, || ask_udp((node.address, host_port)));
         assert!(ask().is_ok(), "{networks:?}");
-        // The first network by name gives the default route from now on.
+        // The network that sorts first by name now provides the default route.
         let first = Attachment { network: "a".into(), ..Attachment::default() };
         node.networks().connect(&id(n), &first).expect("connect");
         assert!(ask().is_ok(), "{networks:?}, and later another one");

@@ -25,7 +25,7 @@ fn six(last: u8) -> Ipv6Addr {
     Ipv6Addr::new(0xfd09, 0, 0, 1, 0, 0, 0, last.into())
 }
 
-/// The addresses of a container.
+/// Returns a container's IPv4 and IPv6 addresses.
 fn ips(last: u8) -> Vec<IpAddr> {
     vec![ip(last).into(), six(last).into()]
 }
@@ -146,12 +146,12 @@ fn container(world: &World, node: usize, last: u8) -> Sandbox {
     world.node(node).networks().create_sandbox(spec).expect("create")
 }
 
-/// Three nodes, with containers 11, 12 and 13 on nodes 1, 2 and 3.
+/// Creates three nodes, with containers 11, 12 and 13 on nodes 1, 2 and 3.
 fn three() -> (World, Cluster, Vec<Sandbox>) {
     three_with(&[])
 }
 
-/// As [`three`], on nodes with these kernel settings.
+/// Creates the same cluster as [`three`], with the given sysctls on each node.
 fn three_with(settings: &[(&str, &str)]) -> (World, Cluster, Vec<Sandbox>) {
     let world = World::open_with(3, settings);
     let mut cluster = Cluster::new(3);
@@ -187,7 +187,7 @@ fn nodes_that_know_each_other_by_ipv6_carry_both_families() {
     }
 }
 
-/// Sends requests until all expected answers have come. Returns the set of answers.
+/// Sends requests until `expected` distinct responses have been seen, and returns them.
 fn collect(
     what: &str,
     expected: usize,
@@ -308,7 +308,7 @@ fn a_backend_that_goes_takes_its_connections_along() {
     cluster.backends.clear();
     cluster.apply(&world);
     let error = within(&c[0], || ask_tcp((VIP, 80))).expect_err("no backend");
-    // The refusal is a TCP reset, which also ends a connection whose backend is gone.
+    // The rejection is a TCP reset, which also terminates connections whose backend is gone.
     assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused, "refused at once: {error}");
     assert_eq!(within(&c[0], || resolve(RESOLVER, "tasks.web", 1)), Some((0, vec![])));
 }
@@ -371,7 +371,7 @@ fn mesh_answers(settings: &[(&str, &str)]) {
             }
         }
     }
-    // Any container can be the client, at its own node and at another.
+    // Containers can connect through their own node or any other.
     for n in 1..=3 {
         for _ in 0..8 {
             let answer = within(&c[0], || ask_tcp((node_address(n), 8080)));
@@ -532,7 +532,7 @@ fn what_an_entry_node_still_sends_to_a_node_without_tasks_is_served_elsewhere() 
     cluster.backends = vec![12];
     cluster.publish(&[Transport::Tcp, Transport::Udp]);
     cluster.apply(&world);
-    // The task on node 2 is told to stop, and one on node 3 takes over. Node 1 does not know it yet.
+    // The task on node 2 starts draining and one on node 3 takes over, but node 1 does not know yet.
     let told = |cluster: &mut Cluster, serving: &[u8], leaving: &[u8]| {
         cluster.backends = serving.to_vec();
         cluster.publish(&[Transport::Tcp, Transport::Udp]);
@@ -559,7 +559,7 @@ fn what_an_entry_node_still_sends_to_a_node_without_tasks_is_served_elsewhere() 
             assert_eq!(udp.expect("UDP"), format!("c13 {CLIENT}"));
         }
     }
-    // No task has taken over yet. The old one still runs, and answers.
+    // No replacement is running yet, so the draining task responds.
     {
         let _server = serve(&c[1].netns, 80, "c12");
         told(&mut cluster, &[], &[12]);
@@ -567,7 +567,7 @@ fn what_an_entry_node_still_sends_to_a_node_without_tasks_is_served_elsewhere() 
         assert_eq!(tcp.expect("TCP"), format!("c12 {CLIENT}"));
         assert_eq!(udp.expect("UDP"), format!("c12 {CLIENT}"));
     }
-    // There is no task at all. The request is refused at once, from the address that it was sent to.
+    // With no tasks, the request is rejected immediately by the address it was sent to.
     told(&mut cluster, &[], &[]);
     let (tcp, udp) = ask();
     for error in [tcp.expect_err("TCP"), udp.expect_err("UDP")] {
@@ -728,8 +728,7 @@ fn a_task_in_two_networks_answers_the_mesh_on_either() {
     cluster.backends = vec![12];
     cluster.publish(&[Transport::Tcp]);
     cluster.apply(&world);
-    // The container's default route now leads through another bridge than the one on which requests from the
-    // mesh arrive.
+    // The container's default route now uses a different bridge from the one that mesh traffic arrives on.
     let bridge = Attachment { network: "bridge".into(), priority: 10, ..Attachment::default() };
     world.node(2).networks().connect(&c[1].id, &bridge).expect("connect");
     let _server = serve(&c[1].netns, 80, "c12");
@@ -750,7 +749,7 @@ fn nobody_is_refused_while_the_number_of_tasks_changes() {
         cluster.apply(&world);
     };
     scale(&[11]);
-    // The kernel does not remember a datagram that is dropped, so each one is translated anew.
+    // Dropped datagrams create no conntrack entry, so each one is translated again.
     nft(&world, 1, "add rule inet gantry gantry-user udp dport 80 drop");
     let client = inside(&world.client, || UdpSocket::bind("0.0.0.0:0")).expect("bind");
     client.connect((node_address(1), 8080)).expect("connect");

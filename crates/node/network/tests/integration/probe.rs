@@ -1,5 +1,4 @@
-//! Probes between several nodes find a blocked tunnel and a narrow path. Needs root (and `nft`, to block
-//! packets).
+//! Checks that probes detect a blocked tunnel and a low path MTU. Needs root, and `nft` to block packets.
 
 use crate::world::*;
 use gantry_model::id::NodeId;
@@ -106,7 +105,7 @@ fn a_node_that_cannot_listen_accuses_nobody() {
     for n in 1..=2 {
         world.node(n).networks().apply_overlay(state(n, 2)).expect("apply");
     }
-    // Node 2 hears nothing from node 1 and says so. Node 1 cannot listen, and reports nothing.
+    // Node 2 reports node 1 as unreachable. Node 1 cannot bind its port, so it reports nothing.
     reach(&world, 2, 1, Direction::Incoming, |state| state == PathState::Unreachable);
     assert!(world.node(1).networks().probe_reports().is_empty());
     drop(taken);

@@ -1,5 +1,5 @@
-//! Simultaneous changes of one sandbox: the newest always wins, and a sandbox that is being created causes no
-//! error. Needs root.
+//! Concurrent updates to a sandbox: the latest always wins, and sandboxes under construction cause no errors.
+//! Needs root.
 
 use crate::world::*;
 use gantry_linux::netlink::Socket;
@@ -17,7 +17,7 @@ fn ip(last: u8) -> IpAddr {
     IpAddr::from([10, 9, 1, last])
 }
 
-/// One overlay network with a service that has one backend.
+/// Builds a state with one overlay network and a single-backend service.
 fn state(backend: u8) -> OverlayState {
     let service = ServiceVip {
         service_id: ServiceId::parse("s1").expect("id"),
@@ -110,7 +110,7 @@ fn containers_that_come_and_go_are_no_failure_of_the_cluster_s_networks() {
         stop.store(true, Ordering::SeqCst);
         assert!(failures.is_empty(), "{failures:?}");
     });
-    // A container that is created again under its old id has the present rules.
+    // A container recreated with the same ID gets the current rules.
     let sandbox = networks.create_sandbox(member(0, 50)).expect("create");
     let rules = ruleset(&NetNs::open(&sandbox.netns).expect("open"));
     assert!(rules.contains(&ip(10 + 59 % 3).to_string()), "{rules}");

@@ -1,5 +1,5 @@
-//! A small test environment: nodes are network namespaces on one bridge, containers are sandboxes, and there
-//! is a client outside.
+//! The test environment. Nodes are network namespaces on a shared bridge, containers are sandboxes, and one
+//! more namespace acts as an external client.
 
 use gantry_linux::netlink::Socket;
 use gantry_linux::netlink::address::Address;
@@ -17,14 +17,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// The network between the nodes.
+/// A set of test nodes and the network that connects them.
 pub struct World {
     pub wire: NetNs,
     pub nodes: Vec<Node>,
     pub client: NetNs,
 }
 
-/// One node.
+/// A test node in its own network namespace.
 pub struct Node {
     pub netns: NetNs,
     pub address: Ipv4Addr,
@@ -36,7 +36,7 @@ pub const CLIENT: Ipv4Addr = Ipv4Addr::new(192, 168, 88, 100);
 
 pub const CLIENT_6: Ipv6Addr = Ipv6Addr::new(0xfd58, 0, 0, 0, 0, 0, 0, 100);
 
-/// The IPv6 address of the same node (or, for 100, of the client).
+/// Returns the IPv6 address of node `n`, or of the client if `n` is 100.
 pub fn node_address_6(n: usize) -> Ipv6Addr {
     Ipv6Addr::new(0xfd58, 0, 0, 0, 0, 0, 0, u16::try_from(n).expect("few nodes"))
 }
@@ -45,7 +45,7 @@ pub fn node_address(n: usize) -> Ipv4Addr {
     Ipv4Addr::new(192, 168, 88, u8::try_from(n).expect("few nodes"))
 }
 
-/// A sandbox id from a number.
+/// Derives a sandbox ID from a number.
 pub fn id(n: u32) -> SandboxId {
     SandboxId::parse(&format!("{n:08x}").repeat(8)).expect("an id")
 }
@@ -76,7 +76,7 @@ fn join(wire: &NetNs, netns: &NetNs, name: &str, ip: Ipv4Addr) {
 }
 
 impl World {
-    /// `count` nodes without a network layer.
+    /// Creates `count` nodes without opening their network layers.
     pub fn new(count: usize) -> Self {
         let wire = NetNs::anonymous().expect("make a namespace (these tests need root)");
         let mut socket = inside(&wire, Socket::route).expect("socket");
@@ -85,7 +85,7 @@ impl World {
             .map(|n| {
                 let netns = NetNs::anonymous().expect("make a namespace");
                 join(&wire, &netns, &format!("node{n}"), node_address(n));
-                // The nodes have a default route through the client, and so an uplink.
+                // A default route through the client gives each node an uplink.
                 let mut socket = inside(&netns, Socket::route).expect("socket");
                 for router in [IpAddr::V4(CLIENT), IpAddr::V6(CLIENT_6)] {
                     socket.request(Route::default_via(router, 0).add()).expect("route");
@@ -102,7 +102,7 @@ impl World {
         Self { wire, nodes, client }
     }
 
-    /// `count` nodes, each with its network layer.
+    /// Creates `count` nodes and opens their network layers.
     pub fn open(count: usize) -> Self {
         let mut world = Self::new(count);
         for node in &mut world.nodes {
@@ -111,7 +111,7 @@ impl World {
         world
     }
 
-    /// As [`World::open`], on nodes with these kernel settings.
+    /// Creates nodes like [`World::open`], with the given sysctls.
     pub fn open_with(count: usize, settings: &[(&str, &str)]) -> Self {
         let mut world = Self::new(count);
         for node in &mut world.nodes {
@@ -207,8 +207,8 @@ pub fn within<T: Send>(sandbox: &Sandbox, f: impl FnOnce() -> T + Send) -> T {
     inside(&NetNs::open(&sandbox.netns).expect("open the sandbox"), f)
 }
 
-/// A server in a container. It answers each TCP and UDP request with its own name and the client's address.
-/// Ends when it is dropped.
+/// A test server that responds to TCP and UDP requests with its name and the client's address. It stops when
+/// dropped.
 pub struct Server {
     stop: Arc<AtomicBool>,
     threads: Vec<std::thread::JoinHandle<()>>,
@@ -282,12 +282,12 @@ pub fn ask_udp(address: impl Into<SocketAddr>) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&buffer[..len]).into_owned())
 }
 
-/// Asks a DNS server for addresses; `None` if there is no answer, or an error code.
+/// Queries a DNS server and returns the response code and record data, or `None` if there is no response.
 pub fn resolve(server: (Ipv4Addr, u16), name: &str, kind: u16) -> Option<(u8, Vec<Vec<u8>>)> {
     resolve_within(server, name, kind, Duration::from_secs(6))
 }
 
-/// As [`resolve`], with this timeout.
+/// Queries a DNS server like [`resolve`], with a custom timeout.
 pub fn resolve_within(
     server: (Ipv4Addr, u16),
     name: &str,
@@ -315,7 +315,7 @@ pub fn question(name: &str, kind: u16) -> Vec<u8> {
     query
 }
 
-/// The response code, and the data of the answers.
+/// Parses a DNS response into its response code and record data.
 pub fn parse(answer: &[u8]) -> (u8, Vec<Vec<u8>>) {
     assert_eq!(&answer[..2], [0x12, 0x34]);
     let count = u16::from_be_bytes([answer[6], answer[7]]);
@@ -350,13 +350,13 @@ pub fn until<T>(what: &str, limit: Duration, mut f: impl FnMut() -> Option<T>) -
     }
 }
 
-/// Runs a command of `nft` on node `n`.
+/// Runs an `nft` command on node `n`.
 pub fn nft(world: &World, n: usize, command: &str) {
     let status = inside(&world.node(n).netns, || std::process::Command::new("nft").arg(command).status());
     assert!(status.expect("run nft (package nftables)").success(), "{command}");
 }
 
-/// The output of `nft` for a namespace.
+/// Returns the output of `nft list ruleset` in a namespace.
 pub fn ruleset(netns: &NetNs) -> String {
     let output = inside(netns, || std::process::Command::new("nft").args(["list", "ruleset"]).output())
         .expect("run nft (package nftables)");
