@@ -1,4 +1,4 @@
-//! Where a plug-in listens, and the connection to it.
+//! Plugin addresses and connections.
 
 use gantry_linux::root::{Links, Root};
 use rustix::fs::{FileType, Mode, OFlags};
@@ -9,18 +9,18 @@ use std::{fmt, io};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
-/// Where a plug-in listens.
+/// The address that a plugin listens on.
 #[derive(Debug, Clone)]
 pub(crate) enum Address {
-    /// A socket of the host.
+    /// A Unix socket on the host.
     Unix(PathBuf),
-    /// A socket beneath a folder that a managed plug-in writes, as this user.
+    /// A Unix socket beneath `dir`, which is writable by a managed plugin running as `user`.
     Beneath { dir: PathBuf, socket: PathBuf, user: u32 },
     /// `HOST:PORT`, with or without TLS.
     Tcp { authority: String, tls: Option<Arc<rustls::ClientConfig>> },
 }
 
-/// A connection of any kind.
+/// A Unix, TCP or TLS stream.
 pub(crate) trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<C: AsyncRead + AsyncWrite + Send + Unpin> Connection for C {}
 
@@ -48,12 +48,12 @@ impl Address {
     }
 }
 
-/// Connects by the descriptor, so the socket cannot be exchanged after its owner was checked. The length of its path does not
-/// matter either.
+/// Checks a socket's owner and connects through its file descriptor, so that the socket cannot be swapped
+/// after the check. This also avoids the socket path length limit.
 async fn connect_checked(socket: OwnedFd, user: Option<u32>) -> io::Result<Box<dyn Connection>> {
     let stat = rustix::fs::fstat(&socket)?;
     if FileType::from_raw_mode(stat.st_mode) != FileType::Socket {
-        return Err(io::Error::other("it is no socket"));
+        return Err(io::Error::other("not a socket"));
     }
     if user != Some(stat.st_uid) {
         check_owner(stat.st_uid)?;
@@ -61,12 +61,13 @@ async fn connect_checked(socket: OwnedFd, user: Option<u32>) -> io::Result<Box<d
     Ok(Box::new(UnixStream::connect(format!("/proc/self/fd/{}", socket.as_raw_fd())).await?))
 }
 
-/// A plug-in decides what containers get of the host. So only those may provide one who can do anything anyway.
+/// Checks that `owner` is root or the daemon's user. Plugins control containers' access to the host, so only
+/// already privileged users may provide them.
 pub(crate) fn check_owner(owner: u32) -> io::Result<()> {
     if owner == 0 || owner == rustix::process::geteuid().as_raw() {
         return Ok(());
     }
-    let reason = format!("it belongs to user {owner}, who is neither root nor the daemon's user");
+    let reason = format!("owned by user {owner}, who is neither root nor the daemon's user");
     Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
 }
 

@@ -1,4 +1,5 @@
-//! The record of debts, in memory and in a folder: a file for each holder's open account, and one for each debt that is due.
+//! Stores pending cleanup calls in memory and on disk, with one file per active holder and one per due
+//! cleanup.
 
 use crate::error::{Error, Result};
 use crate::kind::Kind;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::SystemTime;
 
-/// A call that is owed.
+/// A plugin call that releases a resource.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct PendingCleanup {
     pub plugin: String,
@@ -25,30 +26,30 @@ pub(crate) struct PendingCleanup {
     pub request: Value,
 }
 
-/// The open debts of a holder.
+/// The cleanups registered by one holder.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct HolderRecord {
     holder: String,
     #[serde(rename = "debts")]
     pub pending: Vec<PendingCleanup>,
-    /// What the holder has got, in its own words.
+    /// Opaque holder-defined data that describes its resources.
     #[serde(default)]
     pub memo: Value,
 }
 
-/// A debt that is to be paid.
+/// A cleanup that is ready to be sent.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DueCleanup {
-    /// Its place among all that are due.
+    /// Sequence number among all due cleanups.
     number: u64,
-    /// The debts of one lane are paid one after the other.
+    /// The queue that the cleanup belongs to. Cleanups in the same lane are sent sequentially.
     lane: String,
     pub since: SystemTime,
     #[serde(rename = "debt")]
     pub cleanup: PendingCleanup,
 }
 
-/// All debts.
+/// The node's open and due cleanups.
 #[derive(Debug, Default)]
 pub(crate) struct CleanupLog {
     dir: Option<PathBuf>,
@@ -72,7 +73,10 @@ fn due_file(due: &DueCleanup) -> String {
 
 fn warn(written: Result<()>) {
     if let Err(error) = written {
-        tracing::warn!(error = chain(&error), "only this daemon knows what it owes");
+        tracing::warn!(
+            error = chain(&error),
+            "failed to persist a plugin cleanup; the change will be lost if the daemon restarts"
+        );
     }
 }
 
@@ -94,7 +98,7 @@ impl CleanupLog {
                 }
                 _ => None,
             };
-            // Its writer was killed, or the power failed.
+            // Remove partial files left by a crash or power failure.
             if read.is_none() {
                 fs::remove_file(&path).map_err(unusable(&path))?;
             }
@@ -102,7 +106,7 @@ impl CleanupLog {
         Ok(Self { dir: Some(dir), open: open.into(), due: due.into(), ..Self::default() })
     }
 
-    /// Replaces a file, or removes it.
+    /// Atomically replaces a file, or removes it if `content` is `None`.
     fn write(&self, name: &str, content: Option<&impl Serialize>) -> Result<()> {
         let Some(dir) = &self.dir else { return Ok(()) };
         let path = dir.join(name);
@@ -119,7 +123,8 @@ impl CleanupLog {
         write().map_err(unusable(&path))
     }
 
-    /// Changes an open account. One holder is changed by one caller at a time. Even if the disk is full, this daemon knows of it.
+    /// Updates a holder's record. Calls for the same holder must not overlap. The in-memory record is updated
+    /// even if the write fails.
     pub fn change(&self, holder: &str, change: impl FnOnce(&mut HolderRecord)) -> Result<()> {
         let known = self.open.lock().get(holder).cloned();
         let mut account =
@@ -134,19 +139,19 @@ impl CleanupLog {
         written
     }
 
-    /// Waits until the disk has an account.
+    /// Syncs a holder's record to disk.
     pub fn flush(&self, holder: &str) -> Result<()> {
         let path = self.dir.as_ref().map(|dir| dir.join(holder_file(holder)));
         let sync = |path: &Path| File::open(path).and_then(|file| file.sync_all()).map_err(unusable(path));
         path.iter().flat_map(|path| path.ancestors().take(3)).try_for_each(sync)
     }
 
-    /// Makes the debts of a holder due. Returns their lanes, in the order of payment.
+    /// Marks a holder's cleanups as due, and returns their lanes in the order they should be drained.
     pub fn close(&self, holder: &str) -> Vec<String> {
         let Some(account) = self.open.lock().remove(holder) else { return Vec::new() };
         let (mut all, mut lanes) = (self.due.lock(), Vec::new());
         for cleanup in account.pending.into_iter().rev() {
-            // Each mount has an id of its own. So one that hangs need not hold up another.
+            // Each mount has a unique ID, so it gets its own lane and a hung unmount does not block others.
             let lane = if cleanup.kind == Kind::Volume { holder } else { &cleanup.plugin }.to_owned();
             let number = all.last_key_value().map_or(0, |(last, _)| last + 1);
             let due = DueCleanup { number, lane: lane.clone(), since: SystemTime::now(), cleanup };
@@ -159,17 +164,17 @@ impl CleanupLog {
         lanes
     }
 
-    /// The lanes in which something is due.
+    /// Returns the lanes that have due cleanups.
     pub fn lanes(&self) -> BTreeSet<String> {
         self.due.lock().values().map(|due| due.lane.clone()).collect()
     }
 
-    /// The oldest debt of a lane.
+    /// Returns the oldest due cleanup in a lane.
     pub fn first(&self, lane: &str) -> Option<DueCleanup> {
         self.due.lock().values().find(|due| due.lane == lane).cloned()
     }
 
-    /// Waits until nobody else pays in a lane.
+    /// Acquires exclusive access to a lane.
     pub async fn lock_lane(&self, lane: &str) -> tokio::sync::OwnedMutexGuard<()> {
         let turn = {
             let mut turns = self.lane_locks.lock();
@@ -179,12 +184,12 @@ impl CleanupLog {
         turn.lock_owned().await
     }
 
-    /// Lets the next daemon know of a debt.
+    /// Persists a due cleanup so that it survives a daemon restart.
     pub fn file(&self, due: &DueCleanup) {
         warn(self.write(&due_file(due), Some(due)));
     }
 
-    /// Hides a debt from the next daemon.
+    /// Removes a due cleanup from disk so that it is not resent after a restart.
     pub fn unfile(&self, due: &DueCleanup) {
         warn(self.write(&due_file(due), None::<&()>));
     }

@@ -1,4 +1,4 @@
-//! One plug-in, and the calls to it: `POST /Kind.Method` with JSON both ways.
+//! The plugin client. A call is a `POST /Kind.Method` with JSON request and response bodies.
 
 use crate::address::{Address, Connection};
 use crate::error::{Error, Failure, Result};
@@ -20,60 +20,60 @@ use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
 const MEDIA_TYPE: &str = "application/vnd.docker.plugins.v1.2+json";
-/// Enough for a list of 50 000 volumes.
+/// Maximum response size, enough for a list of 50,000 volumes.
 const MAX_RESPONSE_BYTES: usize = 8 << 20;
-/// So many characters of a plug-in's words go into an error.
+/// Maximum length of plugin-supplied text in an error message.
 const MAX_REASON_CHARS: usize = 1000;
-/// How long a call waits for a managed plug-in that is being started again.
+/// Maximum time that a call waits for a managed plugin to restart.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A plug-in that can be called. Cloning is cheap.
+/// A handle for calling a plugin. Cloning is cheap.
 #[derive(Debug, Clone)]
 pub struct Plugin {
     name: Arc<str>,
     address: Arc<Address>,
     managed: Option<Arc<Managed>>,
     timeout: Duration,
-    /// A permit for each call that may wait for it.
+    /// The limit on concurrent calls to this plugin, if any.
     pub(crate) call_limit: Option<Arc<Semaphore>>,
 }
 
-/// A plug-in that the engine runs, as far as its callers need to know it.
+/// Runtime information about a managed plugin, that is, one run by the engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Managed {
-    /// Its name, with the tag.
+    /// The plugin name, including its tag.
     pub name: String,
-    /// What it does.
+    /// The interfaces that the plugin implements.
     pub kinds: Vec<Kind>,
-    /// The folder of the host that is its `/run/docker`.
+    /// The host directory mounted at `/run/docker` in the plugin.
     pub shared: PathBuf,
-    /// The name of its socket in `/run/docker/plugins`.
+    /// The socket's file name in `/run/docker/plugins`.
     pub socket: String,
-    /// Its user.
+    /// The user ID that the plugin runs as.
     pub user: u32,
-    /// Its root file system on the host.
+    /// Host path of the plugin's root file system.
     pub rootfs: PathBuf,
-    /// The folder whose mounts reach the host: its path inside, and on the host.
+    /// The propagated mount, as its path in the plugin and its path on the host.
     pub propagated: Option<(PathBuf, PathBuf)>,
-    /// Its first process, or 0 before that exists; `None` while it is disabled.
+    /// PID of the plugin's init process: 0 if it has not started yet, or `None` if the plugin is disabled.
     pub pid: Option<i32>,
 }
 
-/// A path of a plug-in, on the host. A managed plug-in writes everything beneath `root`, so `inside` must be resolved
-/// beneath it ([`HostPath::open`]).
+/// The host location of a path reported by a plugin. A managed plugin controls everything beneath `root`, so
+/// `inside` must be resolved with [`HostPath::open`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPath {
-    /// A folder of the host.
+    /// The host directory that confines path resolution.
     pub root: PathBuf,
-    /// The rest of the path, relative.
+    /// The path relative to `root`.
     pub inside: PathBuf,
 }
 
-/// An answer of which nothing is needed but its success.
+/// A response whose content is ignored.
 #[derive(Debug, Default, Deserialize)]
 pub struct EmptyResponse {}
 
-/// Volumes and networks say `Err`, and address pools say `Error`.
+/// The error fields of a response. Volume and network plugins use `Err`, and IPAM plugins use `Error`.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct ErrorResponse {
@@ -82,12 +82,16 @@ struct ErrorResponse {
 }
 
 impl HostPath {
-    /// A folder of the host.
+    /// Creates a path that refers to `root` itself.
     pub fn from_root(root: PathBuf) -> Self {
         Self { root, inside: PathBuf::new() }
     }
 
-    /// Opens the folder. No link leads out of `root`.
+    /// Opens the directory without letting symlinks escape `root`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `root` cannot be opened or `inside` does not resolve to a directory beneath it.
     pub fn open(&self) -> Result<Root, RootError> {
         let root = Root::open(&self.root)?;
         if self.inside.as_os_str().is_empty() { Ok(root) } else { root.subroot(&self.inside) }
@@ -95,7 +99,7 @@ impl HostPath {
 }
 
 impl Managed {
-    /// The path inside of the folder [`Managed::shared`].
+    /// The mount point of [`Managed::shared`] inside the plugin.
     pub const SHARED: &str = "/run/docker";
 }
 
@@ -104,7 +108,7 @@ impl Plugin {
         Self { name: name.into(), address: Arc::new(address), managed: None, timeout, call_limit: None }
     }
 
-    /// The plug-in that listens there.
+    /// Creates a handle for a managed plugin.
     pub fn managed(managed: Managed, timeout: Duration) -> Self {
         let socket = Path::new("plugins").join(&managed.socket);
         let address = Address::Beneath { dir: managed.shared.clone(), socket, user: managed.user };
@@ -112,27 +116,27 @@ impl Plugin {
         Self { name, address: Arc::new(address), managed: Some(Arc::new(managed)), timeout, call_limit: None }
     }
 
-    /// Its name. That of a managed plug-in has a tag.
+    /// Returns the plugin name, which includes a tag for managed plugins.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// What the engine knows of it, if the engine runs it.
+    /// Returns the plugin's runtime information, or `None` if it is not managed.
     pub fn as_managed(&self) -> Option<&Managed> {
         self.managed.as_deref()
     }
 
-    /// How long a call may take.
+    /// Returns the timeout for each call.
     pub fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// The same plug-in, for calls that wait at most so long.
+    /// Returns a handle whose call timeout is capped at `timeout`.
     pub fn within(&self, timeout: Duration) -> Self {
         Self { timeout: self.timeout.min(timeout), ..self.clone() }
     }
 
-    /// Where an absolute path of the plug-in is on the host.
+    /// Maps an absolute path inside the plugin to its location on the host.
     pub fn host_path(&self, path: &Path) -> HostPath {
         let mounts = self.managed.iter().flat_map(|managed| {
             let propagated = managed.propagated.as_ref().map(|(inside, host)| (inside.as_path(), host));
@@ -146,24 +150,35 @@ impl Plugin {
         }
     }
 
-    /// Whether it takes connections now.
+    /// Returns whether the plugin is accepting connections.
     pub async fn listens(&self) -> bool {
         self.address.connect().await.is_ok()
     }
 
-    /// Ends well if it takes connections, or soon does.
+    /// Checks that the plugin accepts connections, waiting briefly if a managed plugin is restarting.
     pub(crate) async fn reach(&self) -> Result<()> {
-        self.connect_in_time().await.map(drop).map_err(|source| self.failed("give something back", source))
+        self.connect_in_time().await.map(drop).map_err(|source| self.failed("cleanup", source))
     }
 
-    /// Makes a call, such as `VolumeDriver.Mount`. The answer is read as Go reads it: keys count in any case.
+    /// Calls a method such as `VolumeDriver.Mount`. As in Go, response keys are matched case-insensitively.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Call`] if the plugin is unreachable or overloaded, times out, reports an error, or
+    /// sends a truncated, oversized or invalid response.
     pub async fn call<A: DeserializeOwned>(&self, method: &str, request: &impl Serialize) -> Result<A> {
         let request = serde_json::to_vec(request).map_err(|error| self.invalid(method, error))?;
         let answer = async { read(self.exchange(method, request).await?) };
         answer.await.map_err(|source| self.failed(method, source))
     }
 
-    /// Makes a call whose answer is a stream of any length. `patience` is for its beginning, and for each piece.
+    /// Calls a method that returns a stream of unlimited length. `timeout` applies to the response headers
+    /// and to each chunk.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Call`] if the plugin is unreachable, closes the connection, times out or responds
+    /// with a status other than 200.
     pub async fn stream(&self, method: &str, request: &impl Serialize, timeout: Duration) -> Result<Stream> {
         let request = serde_json::to_vec(request).map_err(|error| self.invalid(method, error))?;
         let begun = async {
@@ -180,7 +195,7 @@ impl Plugin {
         begun.map_err(|source| self.failed(method, source))
     }
 
-    /// The error for an answer that cannot be true.
+    /// Creates an error for an invalid response to `method`.
     pub fn invalid(&self, method: &str, reason: impl ToString) -> Error {
         self.failed(method, Failure::Invalid(shortened(&reason.to_string())))
     }
@@ -196,8 +211,8 @@ impl Plugin {
     ) -> BoxFuture<'a, Result<(StatusCode, Bytes), Failure>> {
         Box::pin(async move {
             let permit = self.call_limit.as_deref().map(Semaphore::try_acquire).transpose();
-            let _permit = permit
-                .map_err(|_| self.unreachable(std::io::Error::other("too many calls wait for its answer")))?;
+            let _permit =
+                permit.map_err(|_| self.unreachable(std::io::Error::other("too many calls are pending")))?;
             let (began, connection) = (Instant::now(), self.connect_in_time().await?);
             let left = self.timeout.saturating_sub(began.elapsed());
             let answer = tokio::time::timeout(left, post(connection, method, body)).await;
@@ -233,10 +248,10 @@ impl Plugin {
     }
 }
 
-/// The task that serves a connection. Dropping it ends the connection.
+/// The task that drives a connection. Dropping it closes the connection.
 type Driver = AbortOnDropHandle<hyper::Result<()>>;
 
-/// An answer that comes in pieces.
+/// A streaming response body.
 #[derive(Debug)]
 pub struct Stream {
     plugin: Plugin,
@@ -247,7 +262,11 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// The next bytes; `None` at the end.
+    /// Returns the next chunk, or `None` at the end of the stream.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Call`] if the connection fails or no data arrives within the timeout.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         let failure = match tokio::time::timeout(self.timeout, self.body.frame()).await {
             Ok(None) => return Ok(None),
@@ -258,7 +277,7 @@ impl Stream {
         Err(self.plugin.failed(&self.method, failure))
     }
 
-    /// The error for bytes that cannot be true.
+    /// Creates an error for invalid data in the stream.
     pub fn invalid(&self, reason: impl ToString) -> Error {
         self.plugin.invalid(&self.method, reason)
     }
@@ -280,7 +299,7 @@ async fn ask(
 ) -> Result<(Response<Incoming>, Driver), Failure> {
     let broken = |error: hyper::Error| Failure::Broken(error.into());
     let mut builder = hyper::client::conn::http1::Builder::new();
-    // Plug-ins with servers of their own are tested with Go's spelling only.
+    // Plugins with hand-written HTTP servers are only tested against Go's header capitalization.
     builder.title_case_headers(true);
     let (mut sender, driver) = builder.handshake(TokioIo::new(connection)).await.map_err(broken)?;
     let driver = AbortOnDropHandle::new(tokio::spawn(driver));
@@ -317,7 +336,7 @@ fn read<A: DeserializeOwned>((status, body): (StatusCode, Bytes)) -> Result<A, F
     }
 }
 
-/// A plug-in's words as one line, for a terminal or a log.
+/// Sanitizes and truncates plugin-supplied text to a single line for terminals and logs.
 fn shortened(words: &str) -> String {
     let mut rest = words.trim().chars().map(|letter| if letter.is_control() { ' ' } else { letter });
     let mut line: String = rest.by_ref().take(MAX_REASON_CHARS).collect();
@@ -343,9 +362,9 @@ mod tests {
         assert_eq!(answer(200, r#"{"err":"full"}"#), "full");
         assert_eq!(answer(500, r#"{"Error":"no\npool"}"#), "no pool");
         assert_eq!(answer(404, r#"{"Err":"no such volume"}"#), "no such volume");
-        assert_eq!(answer(404, "404 page not found"), "it does not know this call");
+        assert_eq!(answer(404, "404 page not found"), "method not implemented");
         assert_eq!(answer(502, "boom"), "status 502 Bad Gateway boom");
-        assert!(answer(200, "<html>").starts_with("invalid answer"));
+        assert!(answer(200, "<html>").starts_with("invalid response"));
         assert_eq!(answer(500, &"x".repeat(5000)).chars().count(), MAX_REASON_CHARS + 1);
     }
 

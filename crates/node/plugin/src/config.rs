@@ -1,10 +1,10 @@
-//! What a managed plug-in says about itself (its `config.json`), what it asks of the host, and its settings. The shapes
-//! are those of Docker's API. Pure.
+//! A managed plugin's `config.json`, required privileges and settings, in the format of the Docker API.
+//! Performs no I/O.
 
 use crate::kind::Kind;
 use serde::{Deserialize, Serialize};
 
-/// Defines a structure in Docker's shape. What is missing is empty.
+/// Defines a struct with Docker's JSON field names, where missing fields take their default values.
 macro_rules! shape {
     ($(#[$about:meta])* $name:ident { $($(#[$of_field:meta])* $field:ident: $type:ty,)* }) => {
         $(#[$about])*
@@ -15,220 +15,225 @@ macro_rules! shape {
 }
 
 shape! {
-    /// An installed plug-in.
+    /// An installed plugin.
     Installed {
-        /// 64 hex digits.
+        /// The plugin ID, as 64 hex digits.
         id: String,
-        /// Its name here, with a tag.
+        /// The local name, including a tag.
         name: String,
-        /// Whether it is to run.
+        /// Whether the plugin is enabled.
         enabled: bool,
-        /// What the user may change.
+        /// The user-configurable settings.
         settings: Settings,
-        /// Where it came from; empty if it was created here.
+        /// The reference that the plugin was pulled from. Empty if it was created locally.
         #[serde(skip_serializing_if = "String::is_empty")]
         plugin_reference: String,
-        /// What it says about itself.
+        /// The plugin's `config.json`.
         config: Config,
     }
 }
 
 shape! {
-    /// The `config.json` of a plug-in.
+    /// The contents of a plugin's `config.json`.
     Config {
-        /// What it is.
+        /// A short description of the plugin.
         description: String,
-        /// Where to read on.
+        /// A link to the plugin's documentation.
         documentation: String,
-        /// How it is called.
+        /// The interface between the engine and the plugin.
         interface: Interface,
-        /// Its program, with arguments.
+        /// The executable and its arguments.
         entrypoint: Vec<String>,
-        /// Its working folder.
+        /// The working directory of the plugin process.
         work_dir: String,
-        /// Its user.
+        /// The user that the plugin runs as.
         user: User,
-        /// Its network.
+        /// The plugin's network mode.
         network: Network,
-        /// Its capabilities and devices.
+        /// Required Linux capabilities and devices.
         linux: Linux,
-        /// A folder inside whose mounts reach the host.
+        /// A directory in the plugin whose mounts propagate to the host, or empty for none.
         propagated_mount: String,
-        /// Whether it has the host's IPC namespace.
+        /// Whether the plugin uses the host's IPC namespace.
         ipc_host: bool,
-        /// Whether it sees the host's processes.
+        /// Whether the plugin uses the host's PID namespace.
         pid_host: bool,
-        /// Its mounts.
+        /// The mounts that the plugin requires.
         mounts: Vec<Mount>,
-        /// Its variables.
+        /// The environment variables that the plugin declares.
         env: Vec<Variable>,
-        /// More arguments.
+        /// Arguments appended to the entrypoint.
         args: Args,
-        /// Its layers.
+        /// The layers of the plugin's root file system.
         #[serde(rename = "rootfs", skip_serializing_if = "Option::is_none")]
         rootfs: Option<Layers>,
     }
 }
 
 shape! {
-    /// How a plug-in is called.
+    /// The interface between the engine and a plugin.
     Interface {
-        /// Its kinds, each as `docker.volumedriver/1.0`.
+        /// The implemented interface types, such as `docker.volumedriver/1.0`.
         types: Vec<String>,
-        /// The name of its socket in `/run/docker/plugins`.
+        /// The socket's file name in `/run/docker/plugins`.
         socket: String,
-        /// Empty for HTTP.
+        /// The protocol used on the socket. Empty for HTTP.
         #[serde(skip_serializing_if = "String::is_empty")]
         protocol_scheme: String,
     }
 }
 
 shape! {
-    /// The user of a plug-in.
+    /// The user that a plugin runs as.
     User {
-        /// User id.
+        /// The numeric user ID.
         #[serde(rename = "UID")]
         uid: u32,
-        /// Group id.
+        /// The numeric group ID.
         #[serde(rename = "GID")]
         gid: u32,
     }
 }
 
 shape! {
-    /// The network of a plug-in.
+    /// A plugin's network mode.
     Network {
-        /// `host`, or else it has none.
+        /// `host` for the host network. Any other value means no networking.
         r#type: String,
     }
 }
 
 shape! {
-    /// What a plug-in may do beyond a container.
+    /// A plugin's privileges beyond those of an ordinary container.
     Linux {
-        /// More capabilities, as `CAP_SYS_ADMIN`.
+        /// Additional capabilities, such as `CAP_SYS_ADMIN`.
         capabilities: Vec<String>,
-        /// Whether it may use every device.
+        /// Whether the plugin may access all devices.
         allow_all_devices: bool,
-        /// Devices that it gets.
+        /// Host devices exposed to the plugin.
         devices: Vec<Device>,
     }
 }
 
 shape! {
-    /// A mount of a plug-in.
+    /// A mount in a plugin.
     Mount {
-        /// Its name in settings.
+        /// The name that identifies the mount in `plugin set`.
         name: String,
-        /// What it is for.
+        /// A description of the mount's purpose.
         description: String,
-        /// `source`, if the user may set that.
+        /// The fields that the user may set. Only `source` is supported.
         settable: Vec<String>,
         /// Path on the host.
         source: Option<String>,
-        /// Path inside.
+        /// Mount point inside the plugin.
         destination: String,
-        /// Kind of file system, or `bind`.
+        /// The file system type, or `bind`.
         r#type: String,
-        /// Options as in an OCI configuration.
+        /// Mount options, as in the OCI runtime spec.
         options: Vec<String>,
     }
 }
 
 shape! {
-    /// A device of a plug-in.
+    /// A host device exposed to a plugin.
     Device {
-        /// Its name in settings.
+        /// The name that identifies the device in `plugin set`.
         name: String,
-        /// What it is for.
+        /// A description of the device's purpose.
         description: String,
-        /// `path`, if the user may set that.
+        /// The fields that the user may set. Only `path` is supported.
         settable: Vec<String>,
-        /// Its path, on the host and inside.
+        /// The device path, which is the same on the host and in the plugin.
         path: Option<String>,
     }
 }
 
 shape! {
-    /// A variable of a plug-in.
+    /// An environment variable declared by a plugin.
     Variable {
-        /// Its name.
+        /// The variable name.
         name: String,
-        /// What it is for.
+        /// A description of the variable's purpose.
         description: String,
-        /// `value`, if the user may set that.
+        /// The fields that the user may set. Only `value` is supported.
         settable: Vec<String>,
-        /// Its default.
+        /// The default value, or `None` to leave the variable unset.
         value: Option<String>,
     }
 }
 
 shape! {
-    /// The arguments after the entry point.
+    /// The arguments appended to a plugin's entrypoint.
     Args {
-        /// Their name in settings.
+        /// The name that identifies the arguments in `plugin set`.
         name: String,
-        /// What they are for.
+        /// A description of the arguments' purpose.
         description: String,
-        /// `value`, if the user may set that.
+        /// The fields that the user may set. Only `value` is supported.
         settable: Vec<String>,
-        /// Their default.
+        /// The default arguments.
         value: Vec<String>,
     }
 }
 
 shape! {
-    /// The layers of a plug-in.
+    /// The layers of a plugin's root file system.
     Layers {
         /// Always `layers`.
         #[serde(rename = "type")]
         r#type: String,
-        /// Their digests.
+        /// The layer digests.
         #[serde(rename = "diff_ids")]
         diff_ids: Vec<String>,
     }
 }
 
 shape! {
-    /// What a plug-in runs with.
+    /// A plugin's effective settings: its defaults plus any user changes.
     Settings {
-        /// Its mounts.
+        /// The mounts, with their current sources.
         mounts: Vec<Mount>,
-        /// Its variables, as `NAME=value`.
+        /// Environment variables, as `NAME=value`.
         env: Vec<String>,
-        /// The arguments after its entry point.
+        /// Arguments appended to the entrypoint.
         args: Vec<String>,
-        /// Its devices.
+        /// The devices, with their current paths.
         devices: Vec<Device>,
     }
 }
 
 shape! {
-    /// Something that a plug-in asks of the host. The user grants it before the plug-in is installed.
+    /// A host privilege that the user must grant before a plugin is installed.
     Privilege {
-        /// Its kind.
+        /// The privilege type, such as `network` or `mount`.
         name: String,
-        /// What it means.
+        /// A human-readable explanation of the privilege.
         description: String,
-        /// What exactly.
+        /// The requested resources, such as paths or capability names.
         value: Vec<String>,
     }
 }
 
-/// A configuration or a setting that cannot be used.
+/// An invalid plugin configuration or setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Invalid(String);
 
 impl Config {
-    /// Reads a `config.json`, and refuses what could never run.
+    /// Parses and validates a `config.json`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the JSON or an interface type is malformed, the socket is not a plain file name, or a mount
+    /// path is not absolute.
     pub fn parse(text: &[u8]) -> Result<Self, Invalid> {
         let invalid = |reason: String| Invalid(format!("invalid plugin configuration: {reason}"));
         let config: Self =
             gantry_model::json::from_slice(text).map_err(|error| invalid(error.to_string()))?;
         let socket = &config.interface.socket;
         if socket.is_empty() || socket.contains('/') {
-            return Err(invalid(format!("interface.socket must be the name of a file, not {socket:?}")));
+            return Err(invalid(format!("interface.socket must be a file name, not {socket:?}")));
         }
         if let Some(word) = config.interface.types.iter().find(|word| capability(word).is_none()) {
             return Err(invalid(format!("the type {word:?} must have the form docker.volumedriver/1.0")));
@@ -236,17 +241,17 @@ impl Config {
         let propagated = Some(&config.propagated_mount).filter(|path| !path.is_empty());
         let mut paths = config.mounts.iter().map(|mount| &mount.destination).chain(propagated);
         match paths.find(|path| !path.starts_with('/')) {
-            Some(path) => Err(invalid(format!("the path {path:?} of a mount must be absolute"))),
+            Some(path) => Err(invalid(format!("mount path {path:?} must be absolute"))),
             None => Ok(config),
         }
     }
 
-    /// What it does, as far as Gantry knows such plug-ins.
+    /// Returns the plugin's interface types, omitting any that Gantry does not support.
     pub fn kinds(&self) -> Vec<Kind> {
         self.interface.types.iter().filter_map(|word| Kind::from_capability(capability(word)?)).collect()
     }
 
-    /// Whether one of its types has this capability, such as `volumedriver`.
+    /// Returns whether the plugin has a capability such as `volumedriver`, ignoring case.
     pub fn can(&self, wanted: &str) -> bool {
         self.interface
             .types
@@ -255,7 +260,8 @@ impl Config {
             .any(|it| it.eq_ignore_ascii_case(wanted))
     }
 
-    /// What it asks of the host. Clients send the names back, so they are Docker's.
+    /// Returns the host privileges that the plugin requires. The names match Docker's, because clients send
+    /// them back.
     pub fn privileges(&self) -> Vec<Privilege> {
         let mut all = Vec::new();
         let mut ask = |is_asked: bool, name: &str, description: &str, value: &[String]| {
@@ -264,12 +270,12 @@ impl Config {
         };
         let (yes, network) = (["true".to_owned()], [self.network.r#type.clone()]);
         let has_network = !matches!(network[0].as_str(), "" | "null" | "bridge");
-        ask(has_network, "network", "use this network of the host", &network);
+        ask(has_network, "network", "access this host network", &network);
         ask(self.ipc_host, "host ipc namespace", "share memory with the host's processes", &yes);
         ask(self.pid_host, "host pid namespace", "see the host's processes", &yes);
         for Mount { source, r#type, options, .. } in &self.mounts {
             let Some(source) = source else { continue };
-            // Other file systems may take paths of the host from their options, as overlay does.
+            // Show the options for other file systems, because they can contain host paths, as with overlay.
             let is_bind =
                 r#type == "bind" || options.iter().any(|it| matches!(it.as_str(), "bind" | "rbind"));
             let what = if is_bind {
@@ -277,18 +283,22 @@ impl Config {
             } else {
                 format!("{source} type {type} ({})", options.join(","))
             };
-            ask(true, "mount", "use this path of the host", &[what]);
+            ask(true, "mount", "mount this host path", &[what]);
         }
         for device in &self.linux.devices {
-            ask(device.path.is_some(), "device", "use this device of the host", device.path.as_slice());
+            ask(device.path.is_some(), "device", "access this host device", device.path.as_slice());
         }
-        ask(self.linux.allow_all_devices, "allow-all-devices", "use every device of the host", &yes);
+        ask(self.linux.allow_all_devices, "allow-all-devices", "access all host devices", &yes);
         let capabilities = &self.linux.capabilities;
-        ask(!capabilities.is_empty(), "capabilities", "have these capabilities", capabilities);
+        ask(!capabilities.is_empty(), "capabilities", "use these additional capabilities", capabilities);
         all
     }
 
-    /// Refuses a plug-in that asks for more than the user has granted.
+    /// Checks that `granted` covers all privileges that the plugin requires.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error that names the first privilege not granted.
     pub fn check_granted(&self, granted: &[Privilege]) -> Result<(), Invalid> {
         let is_granted = |asked: &Privilege| {
             let values = || granted.iter().filter(|it| it.name == asked.name).flat_map(|it| &it.value);
@@ -304,13 +314,13 @@ impl Config {
     }
 }
 
-/// The middle of `docker.volumedriver/1.0`.
+/// Extracts the capability from an interface type, such as `volumedriver` from `docker.volumedriver/1.0`.
 fn capability(word: &str) -> Option<&str> {
     Some(word.split_once('/')?.0.rsplit_once('.')?.1)
 }
 
 impl Settings {
-    /// The defaults of a plug-in.
+    /// Returns the default settings for `config`.
     pub fn from_config(config: &Config) -> Self {
         let assigned = |it: &Variable| Some(format!("{}={}", it.name, it.value.as_ref()?));
         Self {
@@ -321,7 +331,12 @@ impl Settings {
         }
     }
 
-    /// Applies `NAME[.FIELD]=VALUE`. Errors never show the value, which may be a secret.
+    /// Applies a `NAME[.FIELD]=VALUE` assignment.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the setting does not exist or is not settable. The error never includes the value, which may
+    /// be a secret.
     pub fn set(&mut self, config: &Config, assignment: &str) -> Result<(), Invalid> {
         let (key, value) = assignment.split_once('=').unwrap_or((assignment, ""));
         let names = |name: &str, field: &str, settable: &[String]| {
@@ -358,7 +373,8 @@ impl Settings {
         Err(Invalid(format!("setting {key:?} not found in the plugin configuration")))
     }
 
-    /// The settings for a new version: its defaults, with what the user had changed, as far as that can still be set.
+    /// Returns the settings for an upgraded plugin: the new defaults, plus any user changes that are still
+    /// settable.
     pub fn upgraded(&self, old: &Config, new: &Config) -> Self {
         let defaults = Self::from_config(old).assignments(old);
         let mut settings = Self::from_config(new);

@@ -1,5 +1,5 @@
-//! Plug-ins that somebody else runs. In one of the folders they have a socket (`NAME.sock`), or a specification file with
-//! their address (`NAME.spec`, `NAME.json`). Each may also lie in a folder `NAME`.
+//! Discovery of unmanaged plugins. Each has a socket (`NAME.sock`) or a spec file with its address
+//! (`NAME.spec` or `NAME.json`), either in a plugin directory or in its `NAME` subdirectory.
 
 use crate::address::{Address, check_owner};
 use crate::error::{Error, Result};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 const EXTENSIONS: [&str; 3] = ["sock", "spec", "json"];
 const MAX_FILE_BYTES: u64 = 64 << 10;
 
-/// The file of a plug-in. It differs once the file was replaced or changed.
+/// The identity of a plugin's socket or spec file, which changes when the file is replaced or modified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PluginFile {
     path: PathBuf,
@@ -41,7 +41,7 @@ struct Tls {
     key_file: String,
 }
 
-/// Looks for the file of a plug-in. Sockets count before specifications.
+/// Finds a plugin's file. Sockets take precedence over spec files.
 pub(crate) fn find(dirs: &[PathBuf], name: &str) -> Option<PluginFile> {
     if name.is_empty() || name.starts_with('.') || name.contains('/') {
         return None;
@@ -60,7 +60,7 @@ pub(crate) fn find(dirs: &[PathBuf], name: &str) -> Option<PluginFile> {
     })
 }
 
-/// The names of all plug-ins in the folders.
+/// Returns the names of all plugins in `dirs`.
 pub(crate) fn names(dirs: &[PathBuf]) -> BTreeSet<String> {
     let entries = dirs.iter().filter_map(|dir| dir.read_dir().ok()).flatten().flatten();
     let name = |entry: std::fs::DirEntry| {
@@ -72,7 +72,7 @@ pub(crate) fn names(dirs: &[PathBuf]) -> BTreeSet<String> {
 }
 
 impl PluginFile {
-    /// Where the plug-in listens.
+    /// Returns the plugin's address, reading the spec file if necessary.
     pub fn address(&self, name: &str) -> Result<Address> {
         if self.path.extension().is_some_and(|extension| extension == "sock") {
             return Ok(Address::Unix(self.path.clone()));
@@ -90,7 +90,7 @@ fn read(path: &Path) -> io::Result<Address> {
     let metadata = file.metadata()?;
     check_owner(metadata.uid())?;
     if metadata.mode() & 0o002 != 0 {
-        return Err(io::Error::other("everybody may write it"));
+        return Err(io::Error::other("the file is world-writable"));
     }
     let mut text = String::new();
     file.take(MAX_FILE_BYTES).read_to_string(&mut text)?;
@@ -117,7 +117,7 @@ impl Tls {
     fn config(&self) -> io::Result<Arc<rustls::ClientConfig>> {
         if self.insecure_skip_verify && self.ca_file.is_empty() {
             return Err(io::Error::other(
-                "InsecureSkipVerify is refused: name the plugin's authority in CAFile",
+                "InsecureSkipVerify is not supported: set CAFile to the plugin's CA certificate",
             ));
         }
         let authorities = (!self.ca_file.is_empty()).then(|| Path::new(&self.ca_file));
@@ -158,7 +158,7 @@ mod tests {
             Err(error) => gantry_model::error::chain(&error),
         };
         assert_eq!([address("a.b"), address("c")], ["localhost:9", "/c"]);
-        assert!(address("open").ends_with("open.spec: everybody may write it"));
+        assert!(address("open").ends_with("open.spec: the file is world-writable"));
         assert!(address("odd").contains("must begin with unix://"));
         assert_eq!(find(&dirs, "deep/deep"), None);
     }

@@ -1,100 +1,101 @@
-//! Why a plug-in cannot be found or asked.
+//! Errors from looking up and calling plugins.
 
 use crate::kind::{ACTIVATE, Kind};
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The result of this crate.
+/// The result type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why a plug-in cannot be used. Clients match the first sentences, so they are Docker's.
+/// An error from looking up or calling a plugin. `NotFound` and `Disabled` use Docker's wording, which
+/// clients match on.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// There is none of this name.
+    /// No plugin has this name.
     #[error("plugin {0:?} not found")]
     NotFound(String),
-    /// It is installed, and does not run.
+    /// The plugin is installed but disabled.
     #[error("plugin {0} found but disabled")]
     Disabled(String),
-    /// It does something else.
-    #[error("plugin {plugin} is no {kind} plugin")]
+    /// The plugin does not implement the requested interface.
+    #[error("plugin {plugin} does not implement the {kind} interface")]
     OtherKind {
-        /// Its name.
+        /// The plugin name.
         plugin: String,
-        /// What was needed.
+        /// The requested interface.
         kind: Kind,
     },
-    /// Its specification file cannot be used.
-    #[error("plugin {plugin}: read {}", path.display())]
+    /// The plugin's spec file is unreadable, invalid or insecure.
+    #[error("plugin {plugin}: failed to read {}", path.display())]
     Specification {
-        /// Its name.
+        /// The plugin name.
         plugin: String,
-        /// The file.
+        /// The path of the spec file.
         path: PathBuf,
-        /// The cause.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
     /// A call failed.
     #[error("plugin {plugin}: {method}")]
     Call {
-        /// Its name.
+        /// The plugin name.
         plugin: String,
-        /// The call, such as `VolumeDriver.Mount`.
+        /// The method, such as `VolumeDriver.Mount`.
         method: String,
-        /// The cause.
+        /// The reason for the failure.
         #[source]
         source: Failure,
     },
-    /// The file of a debt cannot be used.
-    #[error("note what is owed to plugins in {}", path.display())]
+    /// The cleanup log could not be read or written.
+    #[error("failed to access the plugin cleanup log at {}", path.display())]
     CleanupLog {
-        /// The file or folder.
+        /// The affected file or directory.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// There is no thread for a call.
-    #[error("start a thread to call a plugin")]
+    /// The thread or runtime for a blocking call could not be started.
+    #[error("failed to start a thread for a plugin call")]
     Thread(#[source] io::Error),
 }
 
-/// How a call failed.
+/// The reason a plugin call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// The plug-in has not got the request.
-    #[error("connect to {address}")]
+    /// No connection was made, so the plugin did not receive the request.
+    #[error("failed to connect to {address}")]
     Unreachable {
-        /// Where it should be.
+        /// The plugin's address.
         address: String,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// It has not answered in time.
-    #[error("no answer within {} s", .0.as_secs_f32())]
+    /// The plugin did not respond within the timeout.
+    #[error("no response within {} s", .0.as_secs_f32())]
     Silent(Duration),
-    /// The connection ended before the answer did.
-    #[error("the answer broke off")]
+    /// The connection failed before the response was complete.
+    #[error("incomplete response")]
     Broken(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// The answer is too long.
-    #[error("the answer has more than {} MiB", .0 >> 20)]
+    /// The response exceeded the given size limit in bytes.
+    #[error("the response exceeds {} MiB", .0 >> 20)]
     TooLong(usize),
-    /// The answer is not what the protocol says.
-    #[error("invalid answer: {0}")]
+    /// The response violates the protocol.
+    #[error("invalid response: {0}")]
     Invalid(String),
-    /// The plug-in does not know the call.
-    #[error("it does not know this call")]
+    /// The plugin does not implement the method.
+    #[error("method not implemented")]
     Unknown,
-    /// It said no, with these words.
+    /// The plugin returned this error message.
     #[error("{0}")]
     Refused(String),
 }
 
 impl Error {
-    /// How the call failed, if it was one.
+    /// Returns the reason for a failed call, or `None` for other errors.
     pub fn failure(&self) -> Option<&Failure> {
         match self {
             Error::Call { source, .. } => Some(source),
@@ -102,12 +103,12 @@ impl Error {
         }
     }
 
-    /// Whether the plug-in answered that it does not do what was asked.
+    /// Returns whether the plugin responded with an error or does not implement the method.
     pub fn is_refusal(&self) -> bool {
         matches!(self.failure(), Some(Failure::Refused(_) | Failure::Unknown))
     }
 
-    /// Whether the plug-in certainly has not got the request.
+    /// Returns whether the request definitely did not reach the plugin.
     pub fn is_undelivered(&self) -> bool {
         match self {
             Error::Call { method, .. } if method == ACTIVATE => true,

@@ -1,26 +1,26 @@
-//! The kinds of plug-ins, with their names in the protocol.
+//! Plugin types and their protocol names.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The first call to a plug-in that was found in a folder.
+/// The handshake method for unmanaged plugins.
 pub(crate) const ACTIVATE: &str = "Plugin.Activate";
 
-/// What a plug-in does. One plug-in may be of several kinds.
+/// A plugin interface. A plugin may implement several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// It keeps volumes.
+    /// A volume driver.
     Volume,
-    /// It connects containers.
+    /// A network driver.
     Network,
-    /// It hands out subnets and addresses.
+    /// An IPAM driver, which allocates subnets and addresses.
     Ipam,
-    /// It allows or denies requests to the API.
+    /// An authorization plugin, which allows or denies API requests.
     Authorization,
-    /// It takes the output of containers.
+    /// A logging driver, which receives container output.
     Log,
-    /// It reads the node's figures.
+    /// A collector for the node's metrics.
     Metrics,
 }
 
@@ -28,7 +28,7 @@ impl Kind {
     const ALL: [Kind; 6] =
         [Kind::Volume, Kind::Network, Kind::Ipam, Kind::Authorization, Kind::Log, Kind::Metrics];
 
-    /// The word in the answer to an activation, and in the types of a managed plug-in.
+    /// Returns the name used in activation responses and in managed plugins' interface types.
     pub fn capability(self) -> &'static str {
         match self {
             Kind::Volume => "VolumeDriver",
@@ -40,7 +40,7 @@ impl Kind {
         }
     }
 
-    /// The kind with this capability, in any case.
+    /// Parses a capability name, ignoring case.
     pub fn from_capability(capability: &str) -> Option<Kind> {
         Kind::ALL.into_iter().find(|kind| kind.capability().eq_ignore_ascii_case(capability))
     }

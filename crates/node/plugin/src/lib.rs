@@ -1,19 +1,32 @@
-//! Docker's plug-in protocol: JSON over HTTP, to a socket that another program serves.
+//! A client for Docker's plugin protocol: JSON over HTTP, on a socket served by the plugin.
 //!
-//! [`Plugins`] finds a [`Plugin`] by its [`Kind`] and name, and [`Plugin::call`] asks it. What the calls mean is known to
-//! those who make them: volumes, networks, logs and the API.
+//! [`Plugins`] looks up a [`Plugin`] by [`Kind`] and name, and [`Plugin::call`] invokes a method on it. The
+//! individual methods are defined by the callers: volumes, networks, logging and the API server.
 //!
-//! | module | what it holds |
+//! | Module | Contents |
 //! |---|---|
-//! | `plugins` | all plug-ins of a node: those that the engine runs, and those that were found and activated |
-//! | `pending_cleanup` | calls that undo earlier ones. They are made even if the daemon or the plug-in was away meanwhile |
-//! | `cleanup_log` | their record |
-//! | `discovery` | sockets and specification files in folders |
-//! | `client`, `address` | one call, and its connection |
-//! | `config` | what a managed plug-in says about itself, and its settings. Pure |
+//! | `plugins` | The node's registry of managed and discovered plugins |
+//! | `pending_cleanup` | Cleanup calls that survive daemon and plugin restarts |
+//! | `cleanup_log` | Persistence for cleanup calls |
+//! | `discovery` | Discovery of sockets and spec files in plugin directories |
+//! | `client`, `address` | Calls and connections |
+//! | [`config`] | Configuration and settings of managed plugins |
 //!
-//! A plug-in is foreign. Each call has a connection of its own, a time limit and a limit for the answer, unless that is a
-//! [`Stream`]. No lock is held meanwhile. Each error names the plug-in.
+//! Plugins are untrusted. Every call has its own connection, a timeout and, except for a [`Stream`], a
+//! response size limit. No lock is held during a call, and every call error names the plugin.
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_plugin::Kind;
+//! use gantry_plugin::config::Config;
+//!
+//! let json = br#"{"Interface": {"Socket": "nfs.sock", "Types": ["docker.volumedriver/1.0"]}}"#;
+//! let config = Config::parse(json)?;
+//! assert_eq!(config.kinds(), [Kind::Volume]);
+//! assert!(config.privileges().is_empty());
+//! # Ok::<(), gantry_plugin::config::Invalid>(())
+//! ```
 
 mod address;
 mod cleanup_log;
@@ -31,13 +44,18 @@ pub use kind::Kind;
 pub use pending_cleanup::PendingCleanups;
 pub use plugins::{Plugins, PluginsConfig, full_name};
 
-/// Waits for calls in code that blocks. Any thread may do so, whether it belongs to a runtime or not.
+/// Runs plugin calls to completion from blocking code. Can be called from any thread, inside or outside a
+/// Tokio runtime.
+///
+/// # Errors
+///
+/// Returns the error from `calls`, or [`Error::Thread`] if the thread or runtime cannot be started.
 pub fn wait<T: Send>(calls: impl Future<Output = Result<T>> + Send) -> Result<T> {
     let run = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(Error::Thread)?;
         let result = runtime.block_on(calls);
-        // A lookup of a host name may outlast its call.
+        // Do not wait for DNS lookups that outlive their call.
         runtime.shutdown_background();
         result
     };

@@ -1,13 +1,14 @@
-//! Debts: calls that undo earlier ones, such as the `Unmount` for a `Mount`. A plug-in that misses one keeps a disk
-//! attached or an address taken for ever.
+//! Cleanup calls that undo earlier plugin calls, such as the `Unmount` for a `Mount`. A missed cleanup leaves
+//! a disk attached or an address allocated forever.
 //!
 //! ```text
-//! owe ──► open ──(settle; at a start: its holder is gone)──► due ──(its plug-in listens)──► sent
+//! register ──► open ──(release, or holder missing at startup)──► due ──(plugin reachable)──► sent
 //! ```
 //!
-//! A holder is whatever has the thing: one use of a volume, an endpoint, a network. Its debts become due in reverse order. A
-//! network or IPAM plug-in gets its due ones in that order and before any new request, or else a late release would free an
-//! address that it has given again. For the same reason a request is never sent twice, whatever its answer.
+//! A *holder* is the owner of a resource: a volume mount, an endpoint or a network. Its cleanups become due
+//! in reverse order of registration. Network and IPAM plugins receive due cleanups in that order and before
+//! any new request, because a late release could free an address that has been reallocated. For the same
+//! reason, a cleanup is never sent twice, regardless of the response.
 
 use crate::cleanup_log::{CleanupLog, DueCleanup, PendingCleanup};
 use crate::client::{EmptyResponse, Plugin};
@@ -22,12 +23,12 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How often absent plug-ins are looked for.
+/// Interval between retries for unreachable plugins.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// After this time a plug-in that has not come back is taken as removed.
+/// Time after which an unreachable plugin is considered removed and its cleanups are dropped.
 const CLEANUP_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// What is owed to the plug-ins of a node.
+/// A handle to the node's pending plugin cleanups.
 #[derive(Debug, Clone, Copy)]
 pub struct PendingCleanups<'a> {
     pub(crate) plugins: &'a Plugins,
@@ -35,14 +36,19 @@ pub struct PendingCleanups<'a> {
 }
 
 impl Plugins {
-    /// What is owed to them.
+    /// Returns a handle to the pending cleanups.
     pub fn pending_cleanups(&self) -> PendingCleanups<'_> {
         PendingCleanups { plugins: self, log: self.cleanup_log() }
     }
 }
 
 impl PendingCleanups<'_> {
-    /// Notes a call that has to be made when the holder is done.
+    /// Registers a call to make when `holder` is released.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::CleanupLog`] if the record cannot be written. The cleanup is still registered in
+    /// memory.
     pub fn register(
         &self,
         holder: &str,
@@ -56,8 +62,12 @@ impl PendingCleanups<'_> {
         self.log.change(holder, |account| account.pending.push(cleanup))
     }
 
-    /// Makes a call, and owes the one that undoes it. The debt is noted first, so no death comes in between. It stands
-    /// unless the call certainly had no effect.
+    /// Makes a call and registers the cleanup that undoes it. The cleanup is recorded first for crash safety,
+    /// and is only dropped if the call definitely had no effect.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the cleanup cannot be recorded or [`Plugin::call`] fails.
     pub async fn call_with_cleanup<A: DeserializeOwned>(
         &self,
         holder: &str,
@@ -70,37 +80,46 @@ impl PendingCleanups<'_> {
             Err(error) => Err(error),
         };
         if answer.as_ref().is_err_and(|error| error.is_refusal() || error.is_undelivered()) {
-            // The call's error matters more. A file that stays costs one needless call.
+            // Report the call's error instead. A leftover file only causes one unnecessary cleanup call.
             let _ = self.log.change(holder, |account| drop(account.pending.pop()));
         }
         answer
     }
 
-    /// Keeps what a holder with debts has got, as long as they are open.
+    /// Attaches `memo` to a holder, for as long as it has open cleanups.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::CleanupLog`] if the record cannot be written.
     pub fn remember(&self, holder: &str, memo: &impl Serialize) -> Result<()> {
         self.log.change(holder, |account| account.memo = serde_json::to_value(memo).unwrap_or_default())
     }
 
-    /// What was remembered for a holder.
+    /// Returns the data stored by [`Self::remember`], if any.
     pub fn recall<T: DeserializeOwned>(&self, holder: &str) -> Option<T> {
         T::deserialize(&self.log.open.lock().get(holder)?.memo).ok()
     }
 
-    /// Waits until the disk has a holder's account. Otherwise it survives only the daemon for certain.
+    /// Syncs a holder's record to disk, so that it survives a power failure as well as a daemon crash.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::CleanupLog`] if the record or its directories cannot be opened or synced.
     pub fn flush(&self, holder: &str) -> Result<()> {
         self.log.flush(holder)
     }
 
-    /// Pays the debts of a holder. What cannot be paid now is paid later. Blocks, if there are any.
+    /// Sends a holder's cleanups, blocking on the calls. Cleanups that cannot be delivered are retried later.
     pub fn release(&self, holder: &str) {
         let lanes = self.log.close(holder);
-        // A plug-in that hangs must not hold up the start of the daemon.
+        // A hung plugin must not block daemon startup.
         if self.log.is_worker_started.load(Ordering::Relaxed) {
             lanes.iter().for_each(|lane| drop(crate::wait(self.drain_lane(lane))));
         }
     }
 
-    /// Makes the debts of all holders due whose name begins with a prefix, unless they still exist.
+    /// Marks the cleanups of orphaned holders as due. A holder is orphaned if its name starts with `prefix`
+    /// and `exists` returns `false` for the rest of the name.
     pub fn release_orphans(&self, prefix: &str, exists: impl Fn(&str) -> bool) {
         let holders: Vec<String> = self.log.open.lock().keys().cloned().collect();
         for holder in holders.iter().filter(|it| it.strip_prefix(prefix).is_some_and(|rest| !exists(rest))) {
@@ -108,12 +127,18 @@ impl PendingCleanups<'_> {
         }
     }
 
-    /// Pays all that is due to a network or IPAM plug-in. Call this before it is asked for anything.
+    /// Sends all due cleanups to a network or IPAM plugin. Call this before any other request to the plugin.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an unexpired cleanup cannot be delivered because the plugin is missing, disabled or
+    /// unreachable.
     pub async fn catch_up(&self, plugin: &Plugin) -> Result<()> {
         self.drain_lane(plugin.name()).await
     }
 
-    /// From now on, debts are paid when they are settled. The future pays the others, and never ends.
+    /// Enables immediate delivery in [`Self::release`], and returns a future that retries the remaining
+    /// cleanups forever.
     pub fn start_worker(&self) -> impl Future<Output = ()> + Send + use<> {
         self.log.is_worker_started.store(true, Ordering::Relaxed);
         let plugins = self.plugins.clone();
@@ -141,7 +166,8 @@ impl PendingCleanups<'_> {
         }
     }
 
-    /// Pays the due debts of a lane, the oldest first. Ends with an error at the first that cannot be delivered.
+    /// Sends a lane's due cleanups, oldest first. Stops with an error at the first one that cannot be
+    /// delivered.
     async fn drain_lane(&self, lane: &str) -> Result<()> {
         let _alone = self.log.lock_lane(lane).await;
         while let Some(due) = self.log.first(lane) {
@@ -152,7 +178,7 @@ impl PendingCleanups<'_> {
                 {
                     return Err(error);
                 }
-                Err(error) => tracing::warn!(error = chain(&error), "give something back"),
+                Err(error) => tracing::warn!(error = chain(&error), "failed to release a plugin resource"),
             }
             self.log.forget(&due);
         }
@@ -163,7 +189,7 @@ impl PendingCleanups<'_> {
         let PendingCleanup { plugin, kind, method, request } = &due.cleanup;
         let plugin = self.plugins.find(*kind, plugin).await?;
         plugin.reach().await?;
-        // From here on, the next daemon must not send it again.
+        // Remove the record first, so that the cleanup is not resent after a crash.
         self.log.unfile(due);
         let sent = plugin.call::<EmptyResponse>(method, request).await.map(drop);
         if sent.as_ref().is_err_and(Error::is_undelivered) {

@@ -1,4 +1,4 @@
-//! All plug-ins of a node, by kind and name.
+//! The node's plugin registry.
 
 use crate::cleanup_log::CleanupLog;
 use crate::client::{Managed, Plugin};
@@ -16,25 +16,26 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
 
-/// How long a question to all plug-ins waits. Its asker may need none of them.
+/// Timeout for broadcast calls, kept short because the caller may not need any plugin.
 const BROADCAST_TIMEOUT: Duration = Duration::from_secs(5);
-/// For so long a plug-in that has not answered such a question is not asked again.
+/// Time for which an unresponsive plugin is excluded from broadcasts.
 const UNRESPONSIVE_COOLDOWN: Duration = Duration::from_secs(60);
 
-/// So many calls may wait for one plug-in. Most have a thread that blocks, and the rest of the daemon needs some, too.
+/// Maximum number of concurrent calls per plugin. Most calls occupy a blocking thread, which the rest of the
+/// daemon also needs.
 const MAX_PENDING_CALLS: usize = 256;
 
-/// Where plug-ins are, and how long they may take.
+/// Settings for plugin discovery and calls.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PluginsConfig {
-    /// Folders with sockets and specification files. Earlier ones go first.
+    /// Directories to search for sockets and spec files, in order of precedence.
     pub dirs: Vec<PathBuf>,
-    /// The time limit of a call.
+    /// The timeout for each call.
     pub timeout: Duration,
 }
 
 impl Default for PluginsConfig {
-    /// Docker's folders, and its limit for mounts.
+    /// Uses Gantry's and Docker's plugin directories, and Docker's mount timeout.
     fn default() -> Self {
         let dirs =
             ["/etc/gantry/plugins", "/run/docker/plugins", "/etc/docker/plugins", "/usr/lib/docker/plugins"];
@@ -42,7 +43,8 @@ impl Default for PluginsConfig {
     }
 }
 
-/// The plug-ins of a node. Cloning is cheap. The default looks into no folder, and keeps debts in memory only.
+/// The registry of a node's plugins. Cloning is cheap. The default value searches no directories and keeps
+/// cleanups in memory only.
 #[derive(Debug, Clone)]
 pub struct Plugins {
     inner: Arc<Inner>,
@@ -53,16 +55,16 @@ struct Inner {
     config: PluginsConfig,
     managed: watch::Sender<BTreeMap<String, Managed>>,
     activated: Mutex<BTreeMap<String, Activated>>,
-    /// Since when each plug-in is left out of questions to all.
+    /// The time at which each unresponsive plugin was excluded from broadcasts.
     silent: Mutex<BTreeMap<String, Instant>>,
-    /// The room for calls to each plug-in.
+    /// Per-plugin concurrency limits.
     call_limits: Mutex<BTreeMap<String, Arc<Semaphore>>>,
     cleanup_log: CleanupLog,
 }
 
 #[derive(Debug, Clone)]
 struct Activated {
-    /// A plug-in with another file is another process, which waits for its own activation.
+    /// The file seen at activation. A different file means a new process, which must be activated again.
     sighting: PluginFile,
     plugin: Plugin,
     kinds: Vec<Kind>,
@@ -74,7 +76,7 @@ struct Manifest {
     implements: Vec<String>,
 }
 
-/// The name under which a managed plug-in is kept: in the short form, with a tag.
+/// Normalizes a managed plugin's name to its familiar form, with a tag.
 pub fn full_name(name: &str) -> String {
     let parsed = gantry_model::reference::Reference::parse(name);
     parsed.map_or_else(|_| name.to_owned(), |name| name.with_default_tag().familiar())
@@ -87,7 +89,12 @@ impl Default for Plugins {
 }
 
 impl Plugins {
-    /// Reads the debts in a folder. No plug-in is asked yet.
+    /// Opens the registry and loads pending cleanups from the `cleanups` directory. No plugin is contacted.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::CleanupLog`] if the directory or a record cannot be read, or a partial record cannot
+    /// be removed.
     pub fn open(config: PluginsConfig, cleanups: PathBuf) -> Result<Self> {
         Ok(Self::new(config, CleanupLog::open(cleanups)?))
     }
@@ -97,12 +104,15 @@ impl Plugins {
         Self { inner: Arc::new(Inner { config, managed, activated, silent, call_limits, cleanup_log }) }
     }
 
-    /// The persistent record of pending cleanup calls.
     pub(crate) fn cleanup_log(&self) -> &CleanupLog {
         &self.inner.cleanup_log
     }
 
-    /// The plug-in of a kind with this name. One that is not managed is activated first.
+    /// Looks up a plugin by kind and name, activating it first if it is unmanaged.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the plugin does not exist, is disabled, does not implement `kind`, or cannot be activated.
     pub fn find<'a>(&'a self, kind: Kind, name: &'a str) -> BoxFuture<'a, Result<Plugin>> {
         Box::pin(async move { self.find_within(kind, name, self.inner.config.timeout).await })
     }
@@ -114,7 +124,8 @@ impl Plugins {
             Some(managed) => (Plugin::managed(managed.clone(), self.inner.config.timeout), managed.kinds),
             None => self.activate(name, timeout).await.map(|found| (found.plugin, found.kinds))?,
         };
-        // The API's requests wait without a thread, and there may be any number of them.
+        // Authorization calls are not limited: they occupy no thread, and any number of API requests may be
+        // in flight.
         if kind != Kind::Authorization {
             let room = || Arc::new(Semaphore::new(MAX_PENDING_CALLS));
             plugin.call_limit = Some(Arc::clone(
@@ -143,14 +154,14 @@ impl Plugins {
         Ok(activated)
     }
 
-    /// The name by which a plug-in is known, if it exists. One that the administrator has put into a folder goes before a managed
-    /// one, which any client of the API can make. Nobody is asked.
+    /// Returns a plugin's canonical name if it exists, without contacting it. A plugin in a plugin directory
+    /// takes precedence over a managed one, which any API client can create.
     pub fn known_as(&self, name: &str) -> Option<String> {
         let found = discovery::find(&self.inner.config.dirs, name).map(|_| name.to_owned());
         found.or_else(|| Some(full_name(name)).filter(|full| self.inner.managed.borrow().contains_key(full)))
     }
 
-    /// The names of the enabled and the activated plug-ins of a kind. Nobody is asked.
+    /// Returns the names of the enabled or activated plugins of `kind`, without contacting them.
     pub fn names(&self, kind: Kind) -> Vec<String> {
         let mut names: Vec<String> = self.enabled(kind).into_iter().map(|managed| managed.name).collect();
         let activated = self.inner.activated.lock();
@@ -160,13 +171,13 @@ impl Plugins {
         names
     }
 
-    /// The managed plug-ins of a kind that are enabled.
+    /// Returns the enabled managed plugins of `kind`.
     pub fn enabled(&self, kind: Kind) -> Vec<Managed> {
         let all = self.inner.managed.borrow();
         all.values().filter(|it| it.pid.is_some() && it.kinds.contains(&kind)).cloned().collect()
     }
 
-    /// Activates the plug-ins that have appeared in the folders, and forgets those that have left.
+    /// Scans the plugin directories, activating new plugins and dropping removed ones.
     pub async fn discover(&self) {
         let names = discovery::names(&self.inner.config.dirs);
         self.inner.activated.lock().retain(|name, _| names.contains(name));
@@ -178,7 +189,8 @@ impl Plugins {
         .await;
     }
 
-    /// Asks all plug-ins of a kind at the same time, with little patience. Returns the answers with their names.
+    /// Calls all plugins of `kind` concurrently with a short timeout, and returns each plugin's name and
+    /// result.
     pub async fn broadcast<A: DeserializeOwned>(
         &self,
         kind: Kind,
@@ -200,7 +212,8 @@ impl Plugins {
         join_all(self.names(kind).into_iter().map(ask)).await
     }
 
-    /// A plug-in that hangs delays one such question in a minute, not each.
+    /// Runs `call` unless the plugin recently timed out, so that a hung plugin delays at most one broadcast
+    /// per minute.
     async fn unless_silent<A>(
         &self,
         name: &str,
@@ -219,7 +232,7 @@ impl Plugins {
         answer
     }
 
-    /// Makes a managed plug-in known, or tells what has changed.
+    /// Registers or updates a managed plugin.
     pub fn announce(&self, managed: Managed) {
         if managed.pid.is_none() {
             self.inner.silent.lock().remove(&managed.name);
@@ -227,12 +240,12 @@ impl Plugins {
         self.inner.managed.send_modify(|all| drop(all.insert(managed.name.clone(), managed)));
     }
 
-    /// Forgets a managed plug-in.
+    /// Unregisters a managed plugin.
     pub fn withdraw(&self, name: &str) {
         self.inner.managed.send_modify(|all| drop(all.remove(name)));
     }
 
-    /// Wakes whenever a managed plug-in comes, goes or starts again.
+    /// Returns a receiver that is notified when a managed plugin is added, removed or restarted.
     pub fn changes(&self) -> watch::Receiver<impl Send + Sync + use<>> {
         self.inner.managed.subscribe()
     }
