@@ -1,4 +1,4 @@
-//! HTTP Basic authentication (RFC 7617) of a route, with users in the format of `htpasswd`.
+//! HTTP Basic authentication (RFC 7617) for routes, with users in `htpasswd` format.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,24 +13,24 @@ pub enum UsersError {
     Syntax(EntryError),
     #[error("{0}; in a Compose file, write $$ for each $")]
     Hash(EntryError),
-    #[error("there is no user, so nobody could log in")]
+    #[error("at least one user is required")]
     Empty,
 }
 
-/// The users of a route.
+/// A route's Basic authentication settings.
 #[derive(Debug)]
 pub struct Users {
     users: htpasswd::Users,
-    /// What the browser shows.
+    /// The realm sent in the `WWW-Authenticate` challenge.
     pub realm: String,
-    /// Whether the containers don't see the password.
+    /// Whether to remove the `Authorization` header before forwarding.
     pub is_hidden: bool,
-    /// The header that tells containers who it is.
+    /// The header that passes the authenticated username to the backend, if any.
     pub header: Option<HeaderName>,
 }
 
 impl Users {
-    /// Reads `name:hash` lines.
+    /// Parses `name:hash` lines.
     pub fn parse<'t>(lines: impl Iterator<Item = &'t str>, realm: &str) -> Result<Self, UsersError> {
         let users =
             lines.map(str::parse).collect::<Result<htpasswd::Users, _>>().map_err(|error| match error {
@@ -44,7 +44,7 @@ impl Users {
         Ok(Self { users, realm, is_hidden: false, header: None })
     }
 
-    /// The user whom a request names with the right password.
+    /// Verifies a request's credentials and returns the username if they are valid.
     pub async fn who(&self, headers: &HeaderMap) -> Option<String> {
         let (scheme, coded) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
         let text = STANDARD.decode(coded.trim()).ok().and_then(|bytes| String::from_utf8(bytes).ok());

@@ -1,4 +1,4 @@
-//! The tasks behind a service, and the choice of one for a request.
+//! Backend services, their tasks, and load balancing between the tasks.
 
 use crate::protocol::{Metrics, NodeConfig, RELAY_PORT};
 use gantry_model::http_ingress::HttpIngressService;
@@ -11,21 +11,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// For how long a task that refused a connection gets requests only if there is no other.
+/// Time after a connection failure during which a task is only used as a last resort.
 const FAIL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How the tasks of a service are reached.
+/// Settings for forwarding requests to a service's tasks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// The port of the containers; `None`: the first one that the service names, or else 80.
+    /// The container port. `None` uses the service's first port, or 80 if it has none.
     pub port: Option<u16>,
-    /// The protocol.
+    /// The protocol used to reach the containers.
     pub scheme: Scheme,
-    /// The cookie that keeps a client at one task.
+    /// Name of the sticky session cookie, or `None` to disable sticky sessions.
     pub sticky: Option<String>,
-    /// The share of the requests, among services that want the same ones.
+    /// Relative share of traffic among services with the same route.
     pub weight: u32,
-    /// Whether the containers see the name of the host that was asked for.
+    /// Whether to forward the client's `Host` header.
     pub passes_host: bool,
 }
 
@@ -35,30 +35,30 @@ impl Default for Target {
     }
 }
 
-/// The protocol between a router and a container.
+/// The protocol between the reverse proxy and a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Scheme {
     /// HTTP/1.1.
     Http,
-    /// HTTP/2 without TLS, as gRPC servers speak it.
+    /// HTTP/2 without TLS, as used by gRPC servers.
     H2c,
 }
 
-/// Services by id.
+/// Services, keyed by ID.
 pub type ServiceMap = BTreeMap<ServiceId, Arc<Service>>;
 
 /// A service with its tasks.
 #[derive(Debug)]
 pub struct Service {
-    /// Its id.
+    /// The service ID.
     pub id: ServiceId,
-    /// Its name.
+    /// The service name.
     pub name: String,
-    /// Its tasks.
+    /// The tasks that can receive requests.
     pub tasks: Vec<Task>,
-    /// What is counted.
+    /// The service's request counters.
     pub counts: Arc<Counts>,
-    /// Whether it learns who has sent a connection that is passed on as it is.
+    /// Whether the service is a function, which is told the client's address on relayed TCP connections.
     pub is_function: bool,
     port: u16,
 }
@@ -67,49 +67,49 @@ pub struct Service {
 #[derive(Debug)]
 pub struct Task {
     id: TaskId,
-    /// The value of the cookie that keeps a client here.
+    /// The sticky cookie value that selects this task.
     pub seat: String,
     ip: IpAddr,
     relay: Option<SocketAddr>,
-    /// What is known of it.
+    /// The task's load and health.
     pub load: Arc<Load>,
 }
 
-/// How busy a task is, and whether it answers.
+/// A task's in-flight request count and most recent failure.
 #[derive(Debug)]
 pub struct Load {
     at_once: AtomicU64,
-    /// When a connection failed, in milliseconds after `begun`; 0: never.
+    /// Time of the last connection failure in milliseconds since `begun`, or 0 if there was none.
     failed: AtomicU64,
     begun: Instant,
 }
 
-/// What is counted of a service. It outlives changes of its tasks.
+/// A service's request counters, which persist across task changes.
 #[derive(Debug, Default)]
 pub struct Counts {
-    /// Requests that are being answered.
+    /// Number of in-flight requests.
     pub at_once: AtomicU64,
-    /// Answers by the first digit of their status.
+    /// Number of responses per status class, from 1xx to 5xx.
     pub answers: [AtomicU64; 5],
-    /// Time until the heads of the answers, in microseconds.
+    /// Total time to response headers, in microseconds.
     pub micros: AtomicU64,
-    /// Requests that wait for a task.
+    /// Number of requests waiting for a task.
     pub waiting: AtomicU64,
 }
 
-/// Where a connection leads. Equal ones can be used for each other's requests.
+/// The destination of a backend connection, used as the connection pool key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Address {
-    /// The container.
+    /// The container's IP address and port.
     pub to: SocketAddr,
-    /// The router of its node, if that is another one.
+    /// The relay on the container's node, or `None` for a local container.
     pub relay: Option<SocketAddr>,
-    /// The protocol.
+    /// The protocol used on the connection.
     pub scheme: Scheme,
 }
 
 impl Service {
-    /// A service as it is now. What was counted before goes on.
+    /// Builds a service from its current state, carrying over counters from `before`.
     pub fn new(service: &HttpIngressService, place: &NodeConfig, before: Option<&Self>) -> Self {
         let known: HashMap<&TaskId, &Arc<Load>> =
             before.iter().flat_map(|before| &before.tasks).map(|task| (&task.id, &task.load)).collect();
@@ -135,13 +135,14 @@ impl Service {
         }
     }
 
-    /// Where a task is reached.
+    /// Returns the address used to connect to `task`.
     pub fn address(&self, task: &Task, target: &Target) -> Address {
         let to = SocketAddr::new(task.ip, target.port.unwrap_or(self.port));
         Address { to, relay: task.relay, scheme: target.scheme }
     }
 
-    /// The task for a request: the one where the client was before, or the less busy one of two. `draw` is random.
+    /// Selects a task that is not in `tried`: the sticky session's task if available, or else the less busy
+    /// of two random tasks. `draw` supplies the randomness.
     pub fn choose(&self, seat: Option<&str>, tried: &[TaskId], draw: u64) -> Option<&Task> {
         let is_new = |task: &&Task| !tried.contains(&task.id);
         if let Some(seat) = seat
@@ -151,7 +152,7 @@ impl Service {
             return Some(task);
         }
         let is_good = |task: &&Task| is_new(task) && task.load.is_available();
-        // Nearly always all are good. Then the time does not grow with the number of tasks.
+        // Constant-time fast path for the common case in which all tasks are healthy.
         if let Some(task) = better_of_two(&self.tasks, draw).filter(is_good) {
             return Some(task);
         }
@@ -160,7 +161,7 @@ impl Service {
         better_of_two(&some, draw).copied()
     }
 
-    /// What was counted.
+    /// Returns a snapshot of the service's counters.
     pub fn metrics(&self) -> Metrics {
         let counts = &self.counts;
         Metrics {
@@ -173,7 +174,7 @@ impl Service {
     }
 }
 
-/// The less busy one of two tasks that `draw` chooses.
+/// Returns the less busy of two tasks selected by `draw` (power of two choices).
 fn better_of_two<T: Borrow<Task>>(tasks: &[T], draw: u64) -> Option<&T> {
     let count = tasks.len() as u64;
     let at = |place: u64| tasks.get(usize::try_from(place.checked_rem(count)?).ok()?);
@@ -184,7 +185,7 @@ fn better_of_two<T: Borrow<Task>>(tasks: &[T], draw: u64) -> Option<&T> {
 }
 
 impl Task {
-    /// Its id.
+    /// Returns the task ID.
     pub fn id(&self) -> &TaskId {
         &self.id
     }
@@ -201,7 +202,7 @@ impl Load {
         u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX).max(1)
     }
 
-    /// Notes that a connection failed.
+    /// Records a connection failure.
     pub fn mark_failed(&self) {
         self.failed.store(self.now(), Ordering::Relaxed);
     }
@@ -212,12 +213,13 @@ impl Load {
     }
 }
 
-/// A request that waits for a task, or for one that takes it. Dropping it ends the count, also when the client has gone.
+/// A guard that counts a request as waiting for a task until it is dropped, which also covers client
+/// disconnects.
 #[derive(Debug)]
 pub struct WaitingGuard(Arc<Counts>);
 
 impl WaitingGuard {
-    /// Counts one.
+    /// Increments the waiting count.
     pub fn new(counts: &Arc<Counts>) -> Self {
         counts.waiting.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(counts))
@@ -230,7 +232,7 @@ impl Drop for WaitingGuard {
     }
 }
 
-/// A request that is being answered. Dropping it ends the count.
+/// A guard that counts a request as in flight until it is dropped.
 #[derive(Debug)]
 pub struct InFlightGuard {
     load: Arc<Load>,
@@ -238,7 +240,7 @@ pub struct InFlightGuard {
 }
 
 impl InFlightGuard {
-    /// Counts a request.
+    /// Increments the in-flight counts of the service and task.
     pub fn new(service: &Service, task: &Task) -> Self {
         task.load.at_once.fetch_add(1, Ordering::Relaxed);
         service.counts.at_once.fetch_add(1, Ordering::Relaxed);
@@ -291,7 +293,7 @@ mod tests {
             .map(|task| service.address(task, &Target::default()))
             .map(|address| format!("{} {:?}", address.to, address.relay.map(|relay| relay.to_string())))
             .collect();
-        // Nothing is known of the third node.
+        // The third node's address is unknown, so its task is skipped.
         assert_eq!(ways, ["10.0.1.2:8080 None", "10.0.1.3:8080 Some(\"198.18.2.2:7946\")"]);
     }
 
@@ -305,7 +307,7 @@ mod tests {
         }
         let seat = service.tasks[0].seat.clone();
         assert_eq!(service.choose(Some(&seat), &[], 0).map(|task| task.id().as_str()), Some("t1"));
-        // What was counted stays when the service changes.
+        // Counters survive service updates.
         let next = Service::new(&wanted, &place(), Some(&service));
         assert_eq!(next.metrics().at_once, 1);
         let tried = [id(TaskId::parse, "t1"), id(TaskId::parse, "t2")];

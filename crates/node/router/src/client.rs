@@ -3,11 +3,11 @@
 use crate::protocol::EntryPoint;
 use std::net::SocketAddr;
 
-/// The connection on which a request came.
+/// The client end of a connection.
 #[derive(Debug, Clone, Copy)]
 pub struct Client {
     /// The client's address.
     pub address: SocketAddr,
-    /// The door through which it came.
+    /// The entry point that accepted the connection.
     pub entry_point: EntryPoint,
 }

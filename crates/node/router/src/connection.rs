@@ -1,4 +1,4 @@
-//! Connections of clients: plain ones, those with TLS, and those of other nodes' routers.
+//! Accepts and serves incoming connections: plain HTTP, TLS, and relays from other nodes.
 
 mod sni;
 
@@ -24,13 +24,12 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// How long a client may take for a request's head, and how long it may be silent between two.
+/// Timeout for reading request headers, and for idle time between requests.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the TLS greeting may take.
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// After this time without an acknowledgement, a client has vanished.
+/// Time without a TCP acknowledgment after which a client is considered gone.
 const TCP_USER_TIMEOUT_MS: u32 = 60_000;
-/// The longest head of a request.
+/// Maximum size of a request's headers.
 const MAX_HEADER_BYTES: usize = 64 << 10;
 
 /// Accepts connections until the socket is replaced.
@@ -53,31 +52,31 @@ pub async fn accept(
                 };
                 let guests = &worker.shared.connection_limiter;
                 let Some(open) = guests.try_acquire(Some(client_key(client.address.ip()))) else {
-                    tracing::debug!(client = %client.address, "a client has too many connections");
+                    tracing::debug!(client = %client.address, "rejecting a connection: too many open connections");
                     continue;
                 };
                 match worker.worker_loads() {
                     (own, None) => begin(Rc::clone(&worker), Ok(stream), own.track(client, open)),
                     (_, Some(other)) => match stream.into_std() {
                         Ok(stream) => other.hand(stream, other.track(client, open)),
-                        Err(error) => tracing::warn!(%error, "hand a connection to another worker"),
+                        Err(error) => tracing::warn!(%error, "failed to hand a connection to another worker"),
                     },
                 }
             }
             Err(error) => {
-                // Probably there are no free descriptors. Others may close theirs meanwhile.
-                tracing::warn!(%error, "accept a connection");
+                // Probably out of file descriptors. Back off until some are closed.
+                tracing::warn!(%error, "failed to accept a connection");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
     }
 }
 
-/// Begins to serve a connection in this thread.
+/// Spawns a task on the current thread to serve a connection.
 pub fn begin(worker: Rc<Worker>, stream: io::Result<TcpStream>, ticket: LoadGuard) {
     tokio::task::spawn_local(async move {
         if let Err(error) = async { serve(worker, stream?, ticket.client).await }.await {
-            tracing::trace!(client = %ticket.client.address, %error, "a connection broke");
+            tracing::trace!(client = %ticket.client.address, %error, "connection closed with an error");
         }
         drop(ticket);
     });
@@ -102,7 +101,7 @@ async fn serve(worker: Rc<Worker>, stream: TcpStream, client: Client) -> io::Res
     }
 }
 
-/// Looks at the first bytes without taking them. HTTP/2 begins with these (RFC 9113, 3.4), as no other request does.
+/// Peeks at the stream to check for the HTTP/2 connection preface (RFC 9113, section 3.4).
 async fn speaks_http2(stream: &TcpStream) -> io::Result<bool> {
     const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     let mut seen = [0; HTTP2_PREFACE.len()];
@@ -111,17 +110,18 @@ async fn speaks_http2(stream: &TcpStream) -> io::Result<bool> {
         if count == HTTP2_PREFACE.len() || count == 0 || seen[..count] != HTTP2_PREFACE[..count] {
             return Ok(seen == HTTP2_PREFACE);
         }
-        // The kernel says that there is something to read, but not that there is more than before.
+        // Poll, because the socket stays readable after a peek and cannot signal that more data has arrived.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
-/// Answers the requests of a connection until it ends, or until this process leaves and the last one is answered.
+/// Serves HTTP until the connection closes, or until it has drained during a graceful shutdown.
 async fn serve_http<S>(worker: Rc<Worker>, stream: S, client: Client, is_http2: bool) -> io::Result<()>
 where
     S: Read + Write + Unpin + Send + 'static,
 {
-    // Each poll of a token takes two locks, and each request polls twice. Asking for the end of a task takes none.
+    // Polling a cancellation token takes two locks, and each request polls twice. Polling a task handle is
+    // lock-free.
     let leaving = tokio::task::spawn_local(worker.shared.leaving.clone().cancelled_owned());
     let leaving = AbortOnDropHandle::new(leaving);
     let origin = Rc::new(Origin::from(client));
@@ -142,7 +142,7 @@ where
     }
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEADER_READ_TIMEOUT).max_buf_size(MAX_HEADER_BYTES);
-    // To copy a short answer costs less than writev(2) does beyond send(2).
+    // Copying a short response is cheaper than the overhead of writev(2) over send(2).
     builder.writev(false);
     let mut connection = std::pin::pin!(builder.serve_connection(stream, service).with_upgrades());
     tokio::select! {

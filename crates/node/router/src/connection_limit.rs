@@ -1,11 +1,11 @@
-//! Connections of clients. They are limited, because a process needs descriptors for everything else, too.
+//! Limits client connections so that they cannot exhaust the process's file descriptors.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The open connections: all, and those of each client.
+/// A limit on open connections, both in total and per client.
 #[derive(Debug)]
 pub struct ConnectionLimiter {
     most: usize,
@@ -13,7 +13,7 @@ pub struct ConnectionLimiter {
     open: Mutex<(usize, HashMap<IpAddr, usize>)>,
 }
 
-/// One connection. Dropping it ends the count.
+/// A permit for one connection, released on drop.
 #[derive(Debug)]
 pub struct ConnectionPermit {
     limiter: Arc<ConnectionLimiter>,
@@ -21,17 +21,17 @@ pub struct ConnectionPermit {
 }
 
 impl ConnectionLimiter {
-    /// Nobody yet. There may be `most` connections, and `of_one` client so many.
+    /// Creates a limiter that allows `most` connections in total and `of_one` per client.
     pub fn new(most: usize, of_one: usize) -> Arc<Self> {
         Arc::new(Self { most, of_one, open: Mutex::default() })
     }
 
-    /// How many connections are open.
+    /// Returns the number of open connections.
     pub fn count(&self) -> usize {
         self.open.lock().0
     }
 
-    /// Counts a connection; `None` if there are too many. One client must leave room for others.
+    /// Acquires a permit, or returns `None` if the total or per-client limit has been reached.
     pub fn try_acquire(self: &Arc<Self>, client: Option<IpAddr>) -> Option<ConnectionPermit> {
         let mut inner = self.open.lock();
         let (all, clients) = &mut *inner;

@@ -1,4 +1,4 @@
-//! Which pages of other origins may use a service from a browser (Cross-Origin Resource Sharing, Fetch standard 3.3).
+//! Cross-Origin Resource Sharing (Fetch standard, section 3.3).
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
@@ -9,24 +9,24 @@ use http::request::Parts;
 use http::{HeaderName, Method};
 use regex::Regex;
 
-/// What browsers are told.
+/// A route's CORS policy.
 #[derive(Debug, Default)]
 pub struct Cors {
-    /// The origins whose pages may use the service; `*` stands for all.
+    /// Allowed origins. `*` allows all.
     pub origins: Vec<String>,
-    /// Patterns of more origins.
+    /// Regular expressions that match additional allowed origins.
     pub patterns: Vec<Regex>,
-    /// Whether they may send cookies.
+    /// Whether to allow credentials such as cookies.
     pub with_credentials: bool,
-    /// Whether caches must tell answers for different origins apart.
+    /// Whether to add `Vary: Origin` to responses.
     pub varies: bool,
-    /// The headers of the answer to a question of the browser, which comes before the request itself.
+    /// Headers to add to preflight responses.
     pub preflight: Vec<(HeaderName, HeaderValue)>,
-    /// The headers of answers that pages may read.
+    /// The value of `Access-Control-Expose-Headers`, if set.
     pub exposes: Option<HeaderValue>,
 }
 
-/// The headers of a preflight answer that labels can set.
+/// Label options and the preflight response headers that they set.
 pub const PREFLIGHT: [(&str, HeaderName); 3] = [
     ("accesscontrolallowmethods", ACCESS_CONTROL_ALLOW_METHODS),
     ("accesscontrolallowheaders", ACCESS_CONTROL_ALLOW_HEADERS),
@@ -34,7 +34,7 @@ pub const PREFLIGHT: [(&str, HeaderName); 3] = [
 ];
 
 impl Cors {
-    /// The answer to a browser that asks what it may send; `None` if the request is something else.
+    /// Returns the response headers for a preflight request, or `None` for any other request.
     pub fn answer(&self, head: &Parts) -> Option<HeaderMap> {
         let asks = head.method == Method::OPTIONS && head.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
         let origin = head.headers.get(ORIGIN).filter(|_| asks)?;
@@ -45,7 +45,7 @@ impl Cors {
         Some(headers)
     }
 
-    /// Tells the browser whether the page may read the answer.
+    /// Adds CORS headers to a response.
     pub fn mark(&self, headers: &mut HeaderMap, origin: Option<&HeaderValue>) {
         if origin.is_some_and(|origin| self.allow(headers, origin))
             && let Some(exposed) = &self.exposes

@@ -1,10 +1,12 @@
-//! Connections to containers, and to those of other nodes through the routers there.
+//! Connections to local and remote containers.
 //!
-//! A container has an address that only its own node reaches. So the other node's router connects to it, and passes
-//! everything on. It is asked over the routing mesh, to which only nodes can send.
+//! A container's address is only reachable from its own node, so connections to remote containers are relayed
+//! by that node's reverse proxy. The relay is reached over the routing mesh, which only nodes can use. Its
+//! handshake is:
 //!
 //! ```text
-//! request: "gantry" 1, address (16 bytes, IPv4 as ::ffff:a.b.c.d), port (2 bytes)     answer: 0, or 1 if it failed
+//! request:  "gantry" 1, address (16 bytes, IPv4 as ::ffff:a.b.c.d), port (2 bytes)
+//! response: 0 on success, 1 on failure
 //! ```
 
 use crate::backend::Address;
@@ -17,18 +19,18 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional_with_sizes};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How long a container may take to accept a connection. Then another one is tried.
+/// Timeout for connecting to a container before trying another.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The other node needs a moment more than its container.
+/// Timeout for the relay handshake, slightly longer than the relay's own `CONNECT_TIMEOUT`.
 const RELAY_CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
-/// How often the kernel asks a node that says nothing.
+/// Interval between TCP keepalive probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// After this time without an answer of its kernel, the other side is dead. A program that reads nothing of a request for so long
-/// counts as dead, too (tcp(7), TCP_USER_TIMEOUT). Dead nodes are known much sooner, from the managers.
+/// Time without an acknowledgment after which a peer is considered dead. This also applies to a process that
+/// stops reading a request (tcp(7), `TCP_USER_TIMEOUT`). The managers report failed nodes much sooner.
 const TCP_USER_TIMEOUT_MS: u32 = 60_000;
 const RELAY_MAGIC: &[u8; 7] = b"gantry\x01";
 const RELAY_HEADER_LEN: usize = RELAY_MAGIC.len() + 18;
-/// Buffer for each direction.
+/// Size in bytes of the copy buffer in each direction.
 pub const BUFFER_SIZE: usize = 32 << 10;
 
 async fn open(to: SocketAddr) -> io::Result<TcpStream> {
@@ -38,8 +40,8 @@ async fn open(to: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Lets a connection break after the end of the other node, or of the container's network. Otherwise a request that was
-/// sent would wait for an answer that never comes.
+/// Enables TCP keepalive, so that requests do not hang forever when the remote node or the container's
+/// network disappears.
 fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, KEEPALIVE_INTERVAL)?;
@@ -61,7 +63,7 @@ pub async fn connect(address: Address) -> io::Result<TcpStream> {
     }
 }
 
-/// Passes a connection of another node's router on to a container of this node, if that address `is_allowed`.
+/// Relays a connection from another node to a local container, if `is_allowed` accepts the target address.
 pub async fn relay(mut client: TcpStream, is_allowed: impl FnOnce(IpAddr) -> bool) -> io::Result<()> {
     let mut request = [0; RELAY_HEADER_LEN];
     timeout(RELAY_CONNECT_TIMEOUT, client.read_exact(&mut request)).await??;

@@ -1,4 +1,4 @@
-//! A service that decides who may come in: each request is shown to it first (`forwardauth`).
+//! The `forwardauth` middleware, which delegates authentication of each request to an external server.
 
 use crate::backend::{ServiceMap, Target};
 use crate::dial;
@@ -16,9 +16,9 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How long it may take to decide.
+/// Timeout for the entire auth request.
 const AUTH_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest page that it shows to strangers.
+/// Maximum size of the auth server's response body.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 const FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
 const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
@@ -26,24 +26,24 @@ const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
 /// An invalid `forwardauth.address`.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum AddressError {
-    #[error("{0:?} is no address")]
+    #[error("invalid address {0:?}")]
     Syntax(String),
     #[error("{0:?} does not begin with http://")]
     Scheme(String),
 }
 
-/// Why the authentication service gave no response.
+/// An error from calling the auth server.
 #[derive(Debug, thiserror::Error)]
 enum RequestError {
-    #[error("it takes too long")]
+    #[error("the request timed out")]
     Timeout,
-    #[error("connect to {host}: {error}")]
+    #[error("failed to connect to {host}: {error}")]
     Connect { host: String, error: std::io::Error },
-    #[error("no service {} has routes", .0.join(" or "))]
+    #[error("no service named {} has routes", .0.join(" or "))]
     NoService(Vec<String>),
-    #[error("no task of service {0} takes a connection")]
+    #[error("no task of service {0} is accepting connections")]
     NoTask(String),
-    #[error("{0:?} is no path")]
+    #[error("invalid path {0:?}")]
     Path(String),
     #[error(transparent)]
     Header(#[from] InvalidHeaderValue),
@@ -54,31 +54,33 @@ enum RequestError {
     Body(BoxError),
 }
 
-/// How it is asked.
+/// Settings for a forward auth server.
 #[derive(Debug)]
 pub struct ForwardAuth {
     address: Uri,
     target: AuthTarget,
     port: u16,
-    /// The headers that it sees; all if there are none.
+    /// Request headers to send to the auth server. If empty, all are sent.
     pub request_headers: Vec<HeaderName>,
-    /// Headers of its answer that the service gets.
+    /// Auth response headers to copy to the forwarded request.
     pub response_headers: Vec<HeaderName>,
-    /// The same by a pattern.
+    /// A pattern that matches additional auth response headers to copy.
     pub response_headers_regex: Option<Regex>,
 }
 
-/// What the host of an address means. The address alone decides this, so no service that comes or goes can change it.
+/// The type of host in a forward auth address. It depends only on the address, so creating or removing a
+/// service cannot change it.
 #[derive(Debug)]
 pub enum AuthTarget {
-    /// A name without a dot is a service: the first of these that has routes.
+    /// A name without a dot, which refers to the first of these services that has routes.
     Service(Vec<String>),
-    /// Any other is reached from the router's host.
+    /// Any other host, which is contacted directly from the node.
     Host(String),
 }
 
 impl AuthTarget {
-    /// Reads an address without TLS in the labels of a service. For `shop_web`, `auth` is `shop_auth` or else `auth`.
+    /// Parses an `http://` address from the labels of `service`. For service `shop_web`, the host `auth`
+    /// means `shop_auth`, falling back to `auth`.
     pub fn parse(address: &str, service: &str) -> Result<(Uri, Self), AddressError> {
         let uri: Uri = address.parse().map_err(|_| AddressError::Syntax(address.to_owned()))?;
         let host = uri.host().filter(|_| uri.scheme_str() == Some("http"));
@@ -92,7 +94,7 @@ impl AuthTarget {
 }
 
 impl ForwardAuth {
-    /// The one at an address that the labels of a service name.
+    /// Creates the middleware for an address from the labels of `service`.
     pub fn at(address: &str, service: &str) -> Result<Self, AddressError> {
         let (address, target) = AuthTarget::parse(address, service)?;
         let port = address.port_u16().unwrap_or(80);
@@ -106,14 +108,12 @@ impl ForwardAuth {
         })
     }
 
-    /// Asks whether a request may go on. `Err` is what the client gets instead.
+    /// Checks a request with the auth server. `Err` holds the response to send to the client instead of
+    /// forwarding the request.
     pub async fn ask(&self, head: &mut Parts, services: &ServiceMap) -> Result<(), LocalResponse> {
         let silent = |error: RequestError| {
-            tracing::warn!(address = %self.address, reason = error.to_string(), "nobody decides who may come in");
-            LocalResponse::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "the service that decides who may come in does not answer",
-            )
+            tracing::warn!(address = %self.address, reason = error.to_string(), "forward auth server is unreachable");
+            LocalResponse::new(StatusCode::SERVICE_UNAVAILABLE, "the authentication server is unavailable")
         };
         let answer = timeout(AUTH_TIMEOUT, self.answer(head, services)).await;
         let (answer, body) = answer.unwrap_or(Err(RequestError::Timeout)).map_err(silent)?;
@@ -127,7 +127,7 @@ impl ForwardAuth {
             self.response_headers.contains(name)
                 || self.response_headers_regex.as_ref().is_some_and(|like| like.is_match(name.as_str()))
         };
-        // Nobody else may say who he is.
+        // Remove client-supplied copies of these headers, which could spoof an identity.
         let forged: Vec<HeaderName> = head.headers.keys().filter(|name| is_told(name)).cloned().collect();
         for name in forged {
             head.headers.remove(name);
@@ -145,7 +145,7 @@ impl ForwardAuth {
     ) -> Result<(http::response::Parts, Bytes), RequestError> {
         let stream = self.connect(services).await?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        // Its errors reach the request.
+        // Connection errors surface through the request.
         tokio::task::spawn_local(async move { drop(connection.await) });
         let answer = sender.send_request(self.question(head)?).await?;
         let (answer, body) = answer.into_parts();
@@ -162,7 +162,7 @@ impl ForwardAuth {
         for (name, value) in head.headers.iter().filter(|(name, _)| is_asked(name)) {
             headers.append(name, value.clone());
         }
-        // The question has no body.
+        // The auth request has no body.
         headers::take_off(&mut headers);
         headers.remove(CONTENT_LENGTH);
         let value = HeaderValue::from_str;

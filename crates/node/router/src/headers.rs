@@ -1,4 +1,4 @@
-//! Headers that a router takes off, and those that it adds (RFC 9110, 7.6).
+//! Header rewriting for proxied requests and responses (RFC 9110, section 7.6).
 
 use crate::client::Client;
 use crate::protocol::EntryPoint;
@@ -11,10 +11,10 @@ use http::uri::{Authority, Scheme};
 use http::{HeaderMap, Request, Uri, Version};
 use hyper::upgrade::OnUpgrade;
 
-/// Headers that nobody may call their connection's own.
+/// Headers that are kept even if `Connection` lists them as hop-by-hop.
 const END_TO_END_HEADERS: [HeaderName; 6] =
     [HOST, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, SET_COOKIE];
-/// How many headers a request gets on its way.
+/// Number of headers added to each forwarded request.
 const ADDED_HEADER_COUNT: usize = 5;
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -22,10 +22,10 @@ const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto")
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
-/// A client, with what each of its requests says of it.
+/// A client, with its IP address preformatted as a header value.
 #[derive(Debug)]
 pub struct Origin {
-    /// The client.
+    /// The client's address and entry point.
     pub client: Client,
     address: HeaderValue,
 }
@@ -52,13 +52,13 @@ pub fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Makes the head of a request ready for a container. Returns the client's side of another protocol, if it asks for
-/// one.
+/// Prepares a request for forwarding to a container. Returns the client's upgrade handle if it requested a
+/// protocol upgrade.
 ///
-/// What clients say about themselves is replaced, because anybody can say it.
+/// Client-supplied forwarding headers are replaced, because they can be spoofed.
 pub fn forward(head: &mut Parts, origin: &Origin, host: &str, passes_host: bool) -> Option<OnUpgrade> {
     let (client, address) = (origin.client, origin.address.clone());
-    // HTTP/2 within HTTP/1.1 would be a tunnel past all rules. Such a request is answered as it is.
+    // Ignore h2c upgrades, which would open a tunnel that bypasses all routing rules.
     let is_allowed = |protocol: &HeaderValue| !protocol.as_bytes().to_ascii_lowercase().starts_with(b"h2c");
     let upgrade = head.headers.get(UPGRADE).filter(|protocol| is_allowed(protocol)).cloned();
     let upgrade = upgrade.filter(|_| names(&head.headers, "upgrade"));
@@ -66,9 +66,9 @@ pub fn forward(head: &mut Parts, origin: &Origin, host: &str, passes_host: bool)
         head.headers.get(TE).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"trailers"));
     take_off(&mut head.headers);
     remove(&mut head.headers, |name| {
-        // Programs that read headers as variables take `X_Forwarded_For` for the real one.
+        // Applications that map headers to variables cannot tell `X_Forwarded_For` from `X-Forwarded-For`.
         let is_forged = name.starts_with("x-forwarded-") || name.contains('_');
-        // The router has answered `Expect` already.
+        // The proxy has already handled `Expect`.
         is_forged || matches!(name, "forwarded" | "front-end-https" | "expect")
     });
     head.headers.reserve(ADDED_HEADER_COUNT);
@@ -93,7 +93,7 @@ pub fn forward(head: &mut Parts, origin: &Origin, host: &str, passes_host: bool)
     } else if let Ok(host) = HeaderValue::from_str(host) {
         head.headers.insert(HOST, host);
     }
-    // Containers are asked for a path, whatever form the client has used.
+    // Always send the request target in origin form.
     let path = head.uri.path_and_query().cloned();
     head.uri = path.map(Uri::from).unwrap_or_else(|| Uri::from_static("/"));
     let upgrade = upgrade.zip(head.extensions.remove::<OnUpgrade>());
@@ -105,16 +105,16 @@ pub fn forward(head: &mut Parts, origin: &Origin, host: &str, passes_host: bool)
     })
 }
 
-/// Makes the headers of an answer ready for the client.
+/// Prepares response headers for forwarding to the client.
 pub fn backward(headers: &mut HeaderMap) {
     if headers.contains_key(TRANSFER_ENCODING) {
-        // Then the length is no length (RFC 9112, 6.3).
+        // Transfer-Encoding overrides Content-Length (RFC 9112, section 6.3).
         headers.remove(CONTENT_LENGTH);
     }
     take_off(headers);
 }
 
-/// HTTP/2 has the host in the address.
+/// Converts a request to HTTP/2, moving the `Host` header into the URI authority.
 pub fn for_http2<B>(request: &mut Request<B>) {
     *request.version_mut() = Version::HTTP_2;
     let host = request.headers_mut().remove(HOST);
@@ -132,12 +132,12 @@ fn names(headers: &HeaderMap, word: &str) -> bool {
     all.flat_map(|text| text.split(',')).any(|name| name.trim().eq_ignore_ascii_case(word))
 }
 
-/// Takes off what concerns one connection, also what its sender names as such.
+/// Removes hop-by-hop headers, including those listed in `Connection`.
 pub fn take_off(headers: &mut HeaderMap) {
     let named: Vec<HeaderName> = headers
         .get_all(CONNECTION)
         .iter()
-        // Nearly all say this, and it goes anyway.
+        // Skip the most common value, since that header is removed below anyway.
         .filter(|value| *value != "keep-alive")
         .filter_map(|value| value.to_str().ok())
         .flat_map(|text| text.split(','))
@@ -153,7 +153,8 @@ pub fn take_off(headers: &mut HeaderMap) {
     });
 }
 
-/// Removes headers by their names. Looking at the few that are there is faster than looking up all that could be.
+/// Removes the headers that match `is_unwanted`. Scanning the few present is faster than looking up every
+/// candidate.
 fn remove(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
     let unwanted: Vec<HeaderName> =
         headers.keys().filter(|name| is_unwanted(name.as_str())).cloned().collect();

@@ -1,7 +1,8 @@
-//! The daemon's side of the front door: it starts the router when a service wants requests, and tells it what changes.
+//! The daemon's side of HTTP ingress: starts the reverse proxy when a service needs it and keeps its
+//! configuration up to date.
 //!
-//! The daemon keeps the sockets. So while a router that died is replaced, clients wait a moment and are not refused.
-//! After a restart, the daemon takes the sockets from the router that runs.
+//! The daemon holds the listening sockets, so connections are queued rather than refused while a crashed
+//! proxy is replaced. After a restart, the daemon recovers the sockets from the running proxy.
 
 use crate::protocol::{
     Challenge, EntryPoint, IDENTITY, Metrics, NodeConfig, RELAY_PORT, Reply, Request, Update,
@@ -26,94 +27,94 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How often the daemon looks whether the router answers.
+/// Interval between liveness checks of the reverse proxy.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How often it tries to get a port that somebody else has.
+/// Interval between attempts to bind a port that is in use.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// How many connections wait until the router accepts them.
+/// The listen(2) backlog.
 const BACKLOG: i32 = 4096;
-/// Settings of glibc's allocator, which it reads only at the start. A worker serves many requests at once, but by default it
-/// keeps only seven free blocks of each size, and gives memory back to the kernel between two bursts.
+/// glibc allocator settings, which are only read at startup. Workers serve many requests at once, but by
+/// default glibc caches only seven free blocks per size and returns memory to the kernel between bursts.
 const MALLOC_TUNABLES: &str = "glibc.malloc.tcache_count=512:glibc.malloc.trim_threshold=4194304";
 
-/// Why the router does not follow.
+/// An error from starting or updating the reverse proxy.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpIngressError {
     /// The process could not be started.
-    #[error("start the router")]
+    #[error("failed to start the reverse proxy")]
     Start(#[source] gantry_helper::Error),
-    /// The process did not answer.
-    #[error("tell the router what has changed")]
+    /// The process did not respond.
+    #[error("failed to send an update to the reverse proxy")]
     Ask(#[source] io::Error),
-    /// The process could not do what it was asked for.
-    #[error("the router can't follow: {0}")]
+    /// The process rejected the request.
+    #[error("the reverse proxy rejected an update: {0}")]
     Refused(String),
 }
 
-/// The settings of a node's router.
+/// Settings for a node's reverse proxy.
 #[derive(Debug, Clone)]
 pub struct HttpIngressConfig {
-    /// The command that runs the router.
+    /// The command that starts the reverse proxy.
     pub command: Vec<OsString>,
-    /// Folder for its socket and its log.
+    /// Directory for the control socket and log file.
     pub dir: PathBuf,
-    /// Where it takes requests without TLS; `None`: nowhere.
+    /// The HTTP listen address, or `None` to disable HTTP.
     pub plain: Option<SocketAddr>,
-    /// Where it takes requests with TLS.
+    /// The HTTPS listen address, or `None` to disable HTTPS.
     pub secure: Option<SocketAddr>,
-    /// The file for a line about each request.
+    /// Path of the access log, or `None` to disable it.
     pub access_log: Option<PathBuf>,
 }
 
-/// What the router has to know.
+/// The desired configuration of the reverse proxy.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct DesiredRouterState {
-    /// The services that want requests, by id.
+    /// The services that use HTTP ingress, keyed by ID.
     pub services: BTreeMap<ServiceId, Shared<HttpIngressService>>,
     /// Certificates with their keys, in PEM form.
     pub certificates: Vec<String>,
-    /// Proofs for ACME servers.
+    /// Pending ACME challenges.
     pub challenges: Vec<Challenge>,
-    /// The node and its neighbours.
+    /// The configuration of this node and its peers.
     pub place: NodeConfig,
-    /// The address at which other nodes' routers reach this one.
+    /// The address on which to accept relayed connections from other nodes, if any.
     pub relay: Option<IpAddr>,
-    /// Whether the services are known. Until then, a router that runs is left alone.
+    /// Whether the service list has been received. Until then, a running proxy is left unchanged.
     pub is_known: bool,
 }
 
-/// The router of this node.
+/// The supervisor of this node's reverse proxy.
 #[derive(Debug)]
 pub struct HttpIngress {
     config: HttpIngressConfig,
     supervisor: Supervisor,
     wanted: Mutex<DesiredRouterState>,
-    /// Held while the router is told, so that older news never overwrite newer ones.
+    /// The applied state. The lock is held while sending updates, so that they cannot be reordered.
     state: Mutex<State>,
-    /// Changes when requests begin to wait for other services than before.
+    /// A counter that is incremented when another service has requests waiting for a task.
     waiting: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// What the router knows; `None`: nothing, or nobody knows.
+    /// The state last sent to the proxy, or `None` if nothing was sent or its state is unknown.
     told: Option<DesiredRouterState>,
     sockets: BTreeMap<EntryPoint, OwnedFd>,
-    /// Why a door is closed.
+    /// The error for each entry point that could not be opened.
     closed: BTreeMap<EntryPoint, String>,
     tried: Option<Instant>,
     has_looked: bool,
 }
 
 impl DesiredRouterState {
-    /// Whether a service has something for a router to do.
+    /// Returns whether any service has routes or wakes on demand.
     fn needs_router(&self) -> bool {
         self.services.values().any(|service| service.has_routes() || service.wakes)
     }
 }
 
 impl HttpIngress {
-    /// A router that is not started yet.
+    /// Creates the supervisor without starting the reverse proxy.
     pub fn new(config: HttpIngressConfig) -> Self {
         let supervisor = Supervisor::new(IDENTITY, config.command.clone(), &config.dir);
         Self {
@@ -125,12 +126,18 @@ impl HttpIngress {
         }
     }
 
-    /// Changes what is wanted. [`HttpIngress::follow`] does the rest.
+    /// Modifies the desired state. Call [`HttpIngress::follow`] to apply it.
     pub fn learn(&self, change: impl FnOnce(&mut DesiredRouterState)) {
         change(&mut self.wanted.lock());
     }
 
-    /// Makes the router follow. When this returns, no new request goes to a task that is gone. Blocks.
+    /// Applies the desired state, starting or stopping the reverse proxy as needed. Blocks until no new
+    /// request can be routed to a removed task.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the proxy cannot be started, does not respond or rejects an update. Ports that cannot be
+    /// bound are reported by [`HttpIngress::problems`] instead.
     pub fn follow(&self) -> Result<(), HttpIngressError> {
         let mut state = self.state.lock();
         let mut wanted = self.wanted.lock().clone();
@@ -139,7 +146,7 @@ impl HttpIngress {
             return Ok(());
         }
         if !wanted.needs_router() {
-            // An earlier daemon may have left one.
+            // A previous daemon may have left a proxy running.
             let is_first = !std::mem::replace(&mut state.has_looked, true);
             if state.told.take().is_some() || is_first && self.supervisor.find().is_some() {
                 self.supervisor.end();
@@ -158,7 +165,7 @@ impl HttpIngress {
         let told = state.told.take();
         let had = told.as_ref().map(|told| self.entry_points(told)).unwrap_or_default();
         let entry_points = self.entry_points(&wanted);
-        // A router of an earlier daemon may have more doors than are needed now.
+        // A proxy started by a previous daemon may have entry points that are no longer needed.
         let unneeded: Vec<EntryPoint> = state
             .sockets
             .keys()
@@ -171,7 +178,7 @@ impl HttpIngress {
         for entry_point in unneeded {
             self.ask(&Request::Close(entry_point), &[])?;
         }
-        // A new process answers only when it knows for whom.
+        // Pass the sockets last, so that a new process has its routes before it accepts connections.
         for (entry_point, socket) in
             state.sockets.iter().filter(|(entry_point, _)| told.is_none() || new.contains(entry_point))
         {
@@ -188,21 +195,21 @@ impl HttpIngress {
         }
     }
 
-    /// Takes the sockets of the router that an earlier daemon has started. It may be of another version.
+    /// Duplicates the listening sockets of a proxy started by a previous daemon, possibly of another version.
     fn take_over(&self, state: &mut State) {
         let Some(pid) = self.supervisor.find() else { return };
         let Ok(Reply::Sockets(numbers)) = self.supervisor.ask(&Request::Sockets, &[]) else { return };
         let process = i32::try_from(pid).ok().and_then(Pid::from_raw);
         let Some(Ok(process)) = process.map(|pid| pidfd_open(pid, PidfdFlags::empty())) else { return };
         for (entry_point, number) in numbers {
-            // Without it, the port is free when the old process has left it.
+            // If this fails, the port is bound again once the old process releases it.
             if let Ok(socket) = pidfd_getfd(&process, number, PidfdGetfdFlags::empty()) {
                 state.sockets.entry(entry_point).or_insert(socket);
             }
         }
     }
 
-    /// The doors that somebody needs, and their addresses.
+    /// Returns the required entry points and their listen addresses.
     fn entry_points(&self, wanted: &DesiredRouterState) -> BTreeMap<EntryPoint, SocketAddr> {
         let services = || wanted.services.values();
         let has_routes = services().any(|service| service.has_routes());
@@ -219,7 +226,7 @@ impl HttpIngress {
         all.into_iter().filter_map(|(entry_point, address)| Some((entry_point, address?))).collect()
     }
 
-    /// Opens the doors that are not open, and closes those that nobody needs. Returns those that now are open.
+    /// Opens missing listeners and closes unneeded ones. Returns the newly opened entry points.
     fn open(
         &self,
         state: &mut State,
@@ -246,9 +253,9 @@ impl HttpIngress {
                     new.push(entry_point);
                 }
                 Err(error) => {
-                    let reason = format!("listen on {address}: {error}");
+                    let reason = format!("failed to listen on {address}: {error}");
                     if state.closed.insert(entry_point, reason.clone()).as_ref() != Some(&reason) {
-                        tracing::error!(reason, "the front door is closed there");
+                        tracing::error!(reason, "an HTTP ingress entry point is unavailable");
                     }
                 }
             }
@@ -256,17 +263,17 @@ impl HttpIngress {
         new
     }
 
-    /// Why doors are closed that services need.
+    /// Returns an error message for each required entry point that could not be opened.
     pub fn problems(&self) -> Vec<String> {
         self.state.lock().closed.values().cloned().collect()
     }
 
-    /// The name of a service that wants requests.
+    /// Returns the name of a service that uses HTTP ingress.
     pub fn name_of(&self, id: &ServiceId) -> Option<String> {
         self.wanted.lock().services.get(id).map(|service| service.name.clone())
     }
 
-    /// The services whose number of tasks follows what is asked of them.
+    /// Returns the IDs of the autoscaled services.
     pub fn scaled(&self) -> Vec<ServiceId> {
         let wanted = self.wanted.lock();
         wanted
@@ -277,7 +284,7 @@ impl HttpIngress {
             .collect()
     }
 
-    /// The requests for these services.
+    /// Returns the request load of each of `services`.
     pub fn loads(&self, services: Vec<ServiceId>) -> Vec<ServiceLoad> {
         let mut metrics = if services.is_empty() { Vec::new() } else { self.metrics() };
         let load = |service| {
@@ -295,13 +302,13 @@ impl HttpIngress {
         services.into_iter().map(load).collect()
     }
 
-    /// Follows news of requests that wait for a task.
+    /// Returns a receiver that is notified when requests start waiting for a service's tasks.
     pub fn waiting(&self) -> watch::Receiver<u64> {
         self.waiting.subscribe()
     }
 
-    /// Asks the router again and again for which services requests wait. It has a connection of its own, because answers
-    /// take long.
+    /// Starts a thread that long-polls the proxy for services with waiting requests. It uses its own
+    /// connection so that it does not block other requests.
     fn watch_waiting(this: &Arc<Self>) {
         let this: Weak<Self> = Arc::downgrade(this);
         std::thread::spawn(move || {
@@ -339,7 +346,7 @@ impl HttpIngress {
         });
     }
 
-    /// What the router has counted.
+    /// Returns the proxy's per-service metrics, or an empty list if it is unavailable.
     pub fn metrics(&self) -> Vec<Metrics> {
         if !self.wanted.lock().needs_router() {
             return Vec::new();
@@ -350,8 +357,8 @@ impl HttpIngress {
         }
     }
 
-    /// Watches the router as long as somebody has a part in it: starts it again when it does not answer, and tries again
-    /// to open doors.
+    /// Starts background threads that restart an unresponsive proxy and retry failed listeners. They exit
+    /// when the last `Arc` is dropped.
     pub fn watch(this: &Arc<Self>) {
         Self::watch_waiting(this);
         let this: Weak<Self> = Arc::downgrade(this);
@@ -360,7 +367,10 @@ impl HttpIngress {
                 std::thread::sleep(POLL_INTERVAL);
                 let Some(this) = this.upgrade() else { return };
                 if let Err(error) = this.poll() {
-                    tracing::warn!(error = gantry_model::error::chain(&error), "the router does not follow");
+                    tracing::warn!(
+                        error = gantry_model::error::chain(&error),
+                        "failed to reconcile the reverse proxy"
+                    );
                 }
             }
         });
@@ -374,16 +384,16 @@ impl HttpIngress {
         };
         let is_dead = is_told && !self.supervisor.is_alive();
         if is_dead {
-            tracing::warn!("the router does not answer; starting it again");
+            tracing::warn!("the reverse proxy is not responding; restarting it");
             self.state.lock().told = None;
         }
-        // After a failure nobody knows what the router has heard.
+        // After a failed update, the proxy's state is unknown and must be resent.
         let is_behind = !is_told && self.wanted.lock().needs_router();
         if is_dead || is_closed || is_behind { self.follow() } else { Ok(()) }
     }
 }
 
-/// What has to be told to a router that knows `told`.
+/// Computes the update from `told` to `wanted`.
 fn difference(told: Option<&DesiredRouterState>, wanted: &DesiredRouterState) -> Update {
     let known = told.map(|told| &told.services);
     let is_new = |(id, service): &(&ServiceId, &Shared<HttpIngressService>)| {
@@ -407,7 +417,7 @@ fn difference(told: Option<&DesiredRouterState>, wanted: &DesiredRouterState) ->
     }
 }
 
-/// Listens on an address, which need not exist yet. The unspecified IPv6 address takes IPv4, too.
+/// Listens on `address`, which need not be assigned yet. The unspecified IPv6 address also accepts IPv4.
 fn listen(address: SocketAddr) -> io::Result<OwnedFd> {
     let open = |address: SocketAddr| -> io::Result<OwnedFd> {
         let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
@@ -423,7 +433,7 @@ fn listen(address: SocketAddr) -> io::Result<OwnedFd> {
         Ok(socket)
     };
     match open(address) {
-        // The kernel has no IPv6.
+        // Fall back to IPv4 on kernels without IPv6.
         Err(error)
             if address.ip().is_unspecified()
                 && address.is_ipv6()

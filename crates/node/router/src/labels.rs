@@ -1,7 +1,8 @@
-//! Reads the labels of services: which requests they want, and what happens to those on the way.
+//! Parses service labels into routes and middleware.
 //!
-//! Gantry's own labels are short (`gantry.http.host`). Those that people have written for Traefik mean the same here.
-//! What can't be done is a complaint. If it would open what the label closes, the route is closed, too.
+//! Both Gantry's native labels (such as `gantry.http.host`) and Traefik's are supported. Invalid or
+//! unsupported labels produce warnings. If ignoring a label could leave a service unprotected, the route
+//! fails closed.
 
 mod error;
 mod links;
@@ -24,66 +25,67 @@ use tree::Tree;
 /// A route: which requests go to a service, and how.
 #[derive(Debug, Clone)]
 pub struct Route {
-    /// Its name, for messages.
+    /// The route name, used in messages.
     pub name: String,
-    /// The requests that it takes.
+    /// The rule that requests must match.
     pub rule: Rule,
-    /// Routes with a higher one go first.
+    /// The match priority. Higher values are tried first.
     pub priority: u64,
-    /// The listeners that it belongs to.
+    /// The entry points on which the route is served.
     pub entry_points: EntryPoints,
-    /// What happens to requests on the way, in this order.
+    /// The middleware to apply, in order.
     pub middlewares: Vec<Arc<Middleware>>,
-    /// How tasks are reached.
+    /// Settings for forwarding to the service's tasks.
     pub target: Target,
-    /// What it takes, in the words of the labels.
+    /// The rule as written in the labels.
     pub text: String,
-    /// Why nobody gets an answer: something in the labels was not understood, and may be what protects the service.
+    /// The reason the route rejects all requests, if it does: a label that may be meant to protect the
+    /// service is invalid.
     pub closed: Option<String>,
 }
 
-/// The listeners that a route belongs to.
+/// The entry points on which a route is served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EntryPoints {
-    /// The one without TLS.
+    /// HTTP only.
     Plain,
-    /// The one with TLS.
+    /// HTTPS only.
     Secure,
-    /// Both.
+    /// Both HTTP and HTTPS.
     Both,
-    /// Both. Once there is a certificate for the host, requests without TLS are sent to the secure one.
+    /// Both HTTP and HTTPS, with HTTP redirected to HTTPS once the host has a certificate.
     Best,
 }
 
-/// TCP connections that are recognised by the name in their TLS greeting.
+/// A TCP route that matches on the TLS server name (SNI).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TcpRoute {
-    /// The names; `*` means every name that nobody else wants.
+    /// The server names to match. `*` matches any name that no other route claims.
     pub names: Vec<String>,
-    /// Whether the router ends TLS. Otherwise the container does.
+    /// Whether the proxy terminates TLS instead of passing it through to the container.
     pub ends_tls: bool,
-    /// How tasks are reached.
+    /// Settings for forwarding to the service's tasks.
     pub target: Target,
 }
 
-/// What one service wants.
+/// The routes defined by one service's labels.
 #[derive(Debug, Clone, Default)]
 pub struct ServiceRoutes {
-    /// Its routes.
+    /// The HTTP routes.
     pub routes: Vec<Route>,
-    /// Its routes for TCP.
+    /// The TCP routes.
     pub tcp: Vec<TcpRoute>,
-    /// What can't be done, in sentences.
+    /// Human-readable warnings about invalid or unsupported labels.
     pub warnings: Vec<String>,
 }
 
-/// What has a name that routes of all services may use.
+/// Named middleware definitions, which any service's routes can reference.
 #[derive(Debug, Default)]
 pub struct NamedMiddlewares {
     middlewares: BTreeMap<String, Vec<Definition>>,
 }
 
-/// What one service says about a middleware.
+/// One service's definition of a middleware.
 #[derive(Debug)]
 struct Definition {
     service: String,
@@ -92,7 +94,7 @@ struct Definition {
 }
 
 impl NamedMiddlewares {
-    /// Collects it from the labels of all services.
+    /// Collects the middleware definitions from the labels of `services`.
     pub fn from_services<'s>(services: impl Iterator<Item = &'s HttpIngressService>) -> Self {
         let mut middlewares: BTreeMap<String, Vec<Definition>> = BTreeMap::new();
         for service in services {
@@ -108,7 +110,8 @@ impl NamedMiddlewares {
         Self { middlewares }
     }
 
-    /// The steps of a middleware, for a route of this service. Its own definition goes first, and those of others must agree.
+    /// Resolves a middleware name for `service`. The service's own definition takes precedence. Otherwise,
+    /// all other definitions must agree.
     fn resolve(&self, name: &str, service: &str) -> Result<&[Arc<Middleware>], LabelError> {
         let all = self.middlewares.get(name).map_or(&[][..], Vec::as_slice);
         let chosen = match (all.iter().rfind(|one| one.service == service), all) {
@@ -129,12 +132,13 @@ impl NamedMiddlewares {
     }
 }
 
-/// The name of a middleware or a service of Traefik, without its provider: `login` of `Login@docker`.
+/// Lowercases a Traefik middleware or service reference and strips its provider, turning `Login@docker` into
+/// `login`.
 fn bare_name(reference: &str) -> String {
     reference.split('@').next().unwrap_or(reference).to_ascii_lowercase()
 }
 
-/// Reads the labels of one service.
+/// Parses a service's routing labels.
 pub fn read(service: &HttpIngressService, named: &NamedMiddlewares) -> ServiceRoutes {
     let mut options = ServiceRoutes::default();
     native::read(service, &mut options);
@@ -142,7 +146,7 @@ pub fn read(service: &HttpIngressService, named: &NamedMiddlewares) -> ServiceRo
     options
 }
 
-/// The hosts of a service that need a certificate.
+/// Returns the hostnames in a service's labels that need a certificate.
 pub fn secure_hosts(name: &str, labels: BTreeMap<String, String>) -> Vec<String> {
     let service = HttpIngressService { name: name.to_owned(), labels, ..HttpIngressService::default() };
     let options = read(&service, &NamedMiddlewares::from_services(std::iter::once(&service)));
@@ -151,12 +155,12 @@ pub fn secure_hosts(name: &str, labels: BTreeMap<String, String>) -> Vec<String>
         .iter()
         .filter(|route| matches!(route.entry_points, EntryPoints::Secure | EntryPoints::Best));
     let hosts = secure.flat_map(|route| route.rule.hosts().unwrap_or_default());
-    // Nobody certifies a name without a domain.
+    // CAs do not issue certificates for unqualified names.
     let is_public = |host: &&str| host.contains('.') && host.parse::<std::net::IpAddr>().is_err();
     hosts.filter(is_public).map(str::to_owned).collect()
 }
 
-/// What can't be done of a service's labels. The other services may define what it uses.
+/// Returns the warnings for a service's labels. `others` may define middleware that it references.
 pub fn warnings(service: &HttpIngressService, others: &[HttpIngressService]) -> Vec<String> {
     read(service, &NamedMiddlewares::from_services(others.iter().chain([service]))).warnings
 }
@@ -248,7 +252,7 @@ mod tests {
             (
                 vec![rule, ("traefik.http.routers.web.middlewares", "login")],
                 0,
-                "login is defined by no service",
+                "login is not defined by any service",
             ),
             (
                 vec![
@@ -305,7 +309,7 @@ mod tests {
             let options = service_routes(&labels);
             let open = options.routes.iter().filter(|route| route.closed.is_none()).count();
             assert_eq!(open, routes, "{labels:?}: {options:?}");
-            // The next shorter route must not answer in its place.
+            // The route must still exist, or a less specific one would receive its requests.
             let is_there = !options.routes.is_empty() || part == "expected";
             assert!(is_there, "{labels:?}: {options:?}");
             assert!(

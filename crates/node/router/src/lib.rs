@@ -1,14 +1,30 @@
-//! The front door: leads requests by host name to the containers of services. Each node has a router, a process of its
-//! own that outlives the daemon.
+//! HTTP ingress: a reverse proxy that routes requests to service containers by hostname.
 //!
-//! | module | what it holds |
+//! Each node runs the proxy as a separate process ([`main`]) that keeps serving while the daemon is down. The
+//! daemon controls it through [`HttpIngress`]. Routes come from service labels, in Gantry's or Traefik's
+//! syntax.
+//!
+//! | Module | Contents |
 //! |---|---|
-//! | [`http_ingress`] | the daemon's side: starts the process, gives it its sockets, and tells it what changes |
-//! | [`protocol`] | the requests between both |
-//! | [`labels`], [`rule`], [`middleware`] | what services want, read from their labels |
-//! | [`table`], [`backend`] | the routes that result, and the tasks behind them |
-//! | [`worker_threads`], [`worker`], [`connection`], [`proxy`] | threads, connections of clients, requests |
-//! | [`pool`], [`dial`] | connections to containers |
+//! | [`http_ingress`] | The daemon's side: starts the process and sends it sockets and updates |
+//! | [`protocol`] | The control protocol between the daemon and the proxy |
+//! | [`labels`], [`rule`], [`middleware`] | Routes, rules and middleware parsed from labels |
+//! | `table`, `backend` | The routing table and load balancing |
+//! | `worker_threads`, `worker`, `connection`, `proxy` | Threads, client connections and requests |
+//! | `pool`, `dial` | Connections to containers |
+//!
+//! Routes with invalid labels fail closed. A request is only retried if it never reached a container, or if
+//! it has a safe method and no body.
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_router::rule::Rule;
+//!
+//! let rule = Rule::parse("Host(`Shop.example.org`) && !PathPrefix(`/admin`)")?;
+//! assert_eq!(rule.hosts(), Some(vec!["shop.example.org"]));
+//! # Ok::<(), gantry_router::rule::RuleError>(())
+//! ```
 
 mod auth;
 mod backend;

@@ -1,6 +1,7 @@
-//! The access log: a line about each request, in the combined format of web servers, with host, service and time.
+//! The access log, in Combined Log Format with the host, service and duration appended.
 //!
-//! A thread writes it. If the disk is too slow, lines are left out, and requests never wait.
+//! A background thread writes the log. If the disk cannot keep up, lines are dropped rather than delaying
+//! requests.
 
 use crate::client::Client;
 use http::header::{HOST, REFERER, USER_AGENT};
@@ -18,11 +19,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-/// How many lines wait for the disk.
+/// Maximum number of lines waiting to be written.
 const MAX_QUEUED_LINES: usize = 10_000;
-/// How often lines are written, and how often the file is looked at: another program may have moved it away.
+/// Interval between flushes and checks for log rotation.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(500);
-/// How long to wait after the file could not be opened.
+/// Delay before retrying after the file could not be opened.
 const REOPEN_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The access log.
@@ -44,13 +45,13 @@ impl Default for Log {
 }
 
 impl Log {
-    /// Writes to another file, or to none.
+    /// Sets the log file, or disables logging if `path` is `None`.
     pub fn follow(&self, path: Option<&Path>) {
         *self.path.lock() = path.map(Path::to_owned);
         self.is_on.store(path.is_some(), Ordering::Relaxed);
     }
 
-    /// Begins the line about a request, if there is a log.
+    /// Starts a log entry for a request, or returns `None` if logging is disabled.
     pub fn line(&self, client: Client, head: &Parts) -> Option<Line> {
         if !self.is_on.load(Ordering::Relaxed) {
             return None;
@@ -75,19 +76,19 @@ fn time() -> String {
     ZonedDateTime::now().strftime("%d/%b/%Y:%H:%M:%S %z").to_string()
 }
 
-/// A line about one request. It is written when it is dropped: when the answer has ended.
+/// An access log entry. It is written on drop, once the response has ended.
 #[derive(Debug)]
 pub struct Line {
     client: IpAddr,
-    /// The user who has logged in.
+    /// The authenticated user, or empty if there is none.
     pub user: String,
     begin: String,
     end: String,
-    /// The service that was asked.
+    /// The name of the matched service, or empty if there is none.
     pub service: String,
-    /// The status of the answer. 499: the client has gone before there was one.
+    /// The response status, or 499 if the client disconnected first.
     pub status: u16,
-    /// The length of the answer's body.
+    /// Number of response body bytes sent.
     pub sent: u64,
     begun: Instant,
     lines: SyncSender<String>,
@@ -100,13 +101,13 @@ impl Drop for Line {
         let user =
             if user.is_empty() { "-".to_owned() } else { escaped(user.as_bytes()).replace(' ', "\\x20") };
         let seconds = begun.elapsed().as_secs_f64();
-        // If too many wait, this one is left out.
+        // Drop the line if the queue is full.
         let _ = lines
             .try_send(format!("{client} - {user} {begin} {status} {sent} {end} {service} {seconds:.3}\n"));
     }
 }
 
-/// Text of clients without anything that would end a field or a line.
+/// Escapes client-supplied text so that it cannot break out of a field or line.
 fn escaped(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len());
     for byte in bytes {
@@ -155,7 +156,7 @@ fn write(lines: &Receiver<String>, path: &Mutex<Option<PathBuf>>) {
 
 fn report(written: std::io::Result<()>) {
     if let Err(error) = written {
-        tracing::warn!(%error, "write the access log");
+        tracing::warn!(%error, "failed to write to the access log");
     }
 }
 
@@ -167,7 +168,7 @@ fn is_there(path: &Path, file: &File) -> bool {
 
 fn begin(path: &Path) -> Option<File> {
     let file = OpenOptions::new().append(true).create(true).mode(0o640).open(path);
-    file.map_err(|error| tracing::warn!(path = %path.display(), %error, "open the access log")).ok()
+    file.map_err(|error| tracing::warn!(path = %path.display(), %error, "failed to open the access log")).ok()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Steps: what a route does with requests and answers on the way.
+//! Middleware that a route applies to requests and responses.
 
 use crate::auth::Users;
 use crate::backend::Service;
@@ -20,100 +20,105 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// One step.
+/// One step in a route's middleware chain.
 #[derive(Debug)]
 pub enum Middleware {
-    /// Sends the client elsewhere.
+    /// Redirects the client.
     Redirect(Redirect),
-    /// Takes the first of these beginnings off the path.
+    /// Strips the first matching prefix from the path.
     StripPrefix(Vec<String>),
-    /// The same with patterns.
+    /// Strips the path prefix matched by the first matching pattern.
     StripPattern(Vec<Regex>),
-    /// Puts something before the path.
+    /// Prepends a prefix to the path.
     AddPrefix(String),
     /// Replaces the path.
     ReplacePath(String),
-    /// Replaces a part of the path.
+    /// Replaces the part of the path that matches a pattern.
     ReplacePattern(Regex, String),
-    /// Changes headers.
+    /// Modifies request and response headers.
     Headers(HeaderChanges),
-    /// Lets only these users in.
+    /// Requires HTTP Basic authentication.
     Login(Users),
-    /// Lets in whom another service lets in.
+    /// Delegates authentication to a forward auth server.
     ForwardAuth(ForwardAuth),
-    /// Lets only clients from these networks in.
+    /// Allows only clients from these subnets.
     Allow(Vec<Subnet>),
-    /// Limits the requests of each client.
+    /// Limits each client's request rate.
     Limit(RateLimit),
-    /// Limits the requests that a service answers at the same time.
+    /// Limits a service's concurrent requests.
     MaxInFlight(usize),
-    /// Refuses larger requests.
+    /// Rejects request bodies larger than this many bytes.
     MaxBody(u64),
-    /// Answers with this text in place of the service.
+    /// Responds with status 503 and this text instead of forwarding.
     Maintenance(String),
-    /// The steps with these names.
+    /// A list of other middleware, by name.
     Chain(Vec<String>),
-    /// No effect, for this reason.
+    /// A middleware that is ignored, with the reason.
     Nothing(String),
 }
 
-/// Where a client is sent.
+/// A redirect rule.
 #[derive(Debug)]
 pub enum Redirect {
-    /// To the same place by another scheme.
+    /// Redirects to the same host and path with a different scheme.
     Scheme {
         /// `https` or `http`.
         scheme: String,
-        /// The port, if it is not the usual one.
+        /// The target port, or `None` for the scheme's default.
         port: Option<u16>,
-        /// Whether clients may remember it.
+        /// Whether to use a permanent (308) rather than a temporary (307) redirect.
         is_permanent: bool,
     },
-    /// To an address that follows from the one that was asked for.
+    /// Redirects to a URL derived from the request URL.
     Pattern {
-        /// Matches the whole address.
+        /// The pattern to match against the full request URL.
         pattern: Regex,
-        /// The new one, with `$1` or `${1}` for groups.
+        /// The replacement, with `$1` or `${1}` for capture groups.
         to: String,
-        /// Whether clients may remember it.
+        /// Whether to use a permanent (308) rather than a temporary (307) redirect.
         is_permanent: bool,
     },
 }
 
-/// Changes of headers. `None` removes one.
+/// Settings for the `headers` middleware.
 #[derive(Debug, Default)]
 pub struct HeaderChanges {
-    /// Those that containers see.
+    /// Request headers to set, or to remove if the value is `None`.
     pub request: Vec<(HeaderName, Option<HeaderValue>)>,
-    /// Those that clients see.
+    /// Response headers to set, or to remove if the value is `None`.
     pub response: Vec<(HeaderName, Option<HeaderValue>)>,
-    /// Which pages of other origins may use the service.
+    /// The CORS policy, if any.
     pub cors: Option<Cors>,
-    /// Sends clients without TLS elsewhere.
+    /// The redirect from HTTP to HTTPS, if enabled.
     pub redirect: Option<Redirect>,
 }
 
-/// The name with which a user has logged in.
+/// The authenticated username, stored as a request extension.
 #[derive(Debug, Clone)]
 pub struct User(pub String);
 
-/// What steps know of a request besides its head.
+/// Information about a request that is not in its headers.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestContext<'v> {
-    /// The client.
+    /// The client's IP address.
     pub client: IpAddr,
-    /// The host, without its port.
+    /// The requested host, without the port.
     pub host: &'v str,
-    /// Whether it came over TLS.
+    /// Whether the request arrived over TLS.
     pub is_secure: bool,
-    /// How many requests the service answers now.
+    /// The service's number of in-flight requests, including this one.
     pub at_once: usize,
-    /// All services that the router knows.
+    /// All services known to the reverse proxy.
     pub services: &'v BTreeMap<ServiceId, Arc<Service>>,
 }
 
 impl Middleware {
-    /// Does its work on the way to the container. `Err` is an answer in place of the service's.
+    /// Applies the middleware to a request before it is forwarded.
+    ///
+    /// # Errors
+    ///
+    /// Returns the response to send instead of forwarding: a redirect, a CORS preflight response, a
+    /// maintenance page, or a rejection by authentication, an allowlist or a limit.
     pub async fn before(
         &self,
         head: &mut Parts,
@@ -166,7 +171,7 @@ impl Middleware {
             Self::Login(users) => {
                 let Some(user) = users.who(&head.headers).await else {
                     let asked = format!("Basic realm=\"{}\"", users.realm);
-                    let answer = LocalResponse::new(StatusCode::UNAUTHORIZED, "log in to see this page");
+                    let answer = LocalResponse::new(StatusCode::UNAUTHORIZED, "authentication required");
                     return Err(answer.with(WWW_AUTHENTICATE, &asked));
                 };
                 if let Some(name) = &users.header {
@@ -185,7 +190,7 @@ impl Middleware {
                 if networks.iter().any(|network| network.contains(context.client)) {
                     return Ok(());
                 }
-                Err(LocalResponse::new(StatusCode::FORBIDDEN, "this service does not answer to your address"))
+                Err(LocalResponse::new(StatusCode::FORBIDDEN, "access from your IP address is not allowed"))
             }
             Self::Limit(rate) => limits.take(rate, context.client, Instant::now()).map_err(|wait| {
                 let seconds = wait.as_secs_f64().ceil().max(1.0).to_string();
@@ -193,7 +198,7 @@ impl Middleware {
                     .with(RETRY_AFTER, &seconds)
             }),
             Self::MaxInFlight(most) if context.at_once > *most => {
-                Err(LocalResponse::new(StatusCode::TOO_MANY_REQUESTS, "too many requests at once"))
+                Err(LocalResponse::new(StatusCode::TOO_MANY_REQUESTS, "too many concurrent requests"))
             }
             Self::MaxBody(most) => {
                 let length = head
@@ -213,12 +218,13 @@ impl Middleware {
         }
     }
 
-    /// Whether it protects a service. Then it also protects the others with the same route.
+    /// Returns whether the middleware enforces access control. If so, it also applies to other services that
+    /// share the route.
     pub fn is_guard(&self) -> bool {
         matches!(self, Self::Login(_) | Self::ForwardAuth(_) | Self::Allow(_))
     }
 
-    /// Does its work on the way back. `origin` is that of the page that asks.
+    /// Applies the middleware to response headers. `origin` is the request's `Origin` header.
     pub fn after(&self, headers: &mut HeaderMap, origin: Option<&HeaderValue>) {
         if let Self::Headers(change) = self {
             apply(headers, &change.response);
@@ -229,7 +235,7 @@ impl Middleware {
     }
 }
 
-/// Programs that make links need to know what was taken off.
+/// Sets `X-Forwarded-Prefix`, which applications need to generate correct links.
 fn record_prefix(headers: &mut HeaderMap, prefix: &str) {
     if let Ok(value) = HeaderValue::from_str(prefix) {
         headers.insert(HeaderName::from_static("x-forwarded-prefix"), value);
@@ -245,7 +251,7 @@ fn apply(headers: &mut HeaderMap, changes: &[(HeaderName, Option<HeaderValue>)])
     }
 }
 
-/// Replaces the path and keeps the query. A path that is none stays away.
+/// Replaces the URI's path and keeps its query. Does nothing if `path` is invalid.
 pub fn set_path(uri: &mut Uri, path: &str) {
     let slash = if path.starts_with('/') { "" } else { "/" };
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
@@ -258,7 +264,8 @@ pub fn set_path(uri: &mut Uri, path: &str) {
     }
 }
 
-/// Traefik's `$1x` means the first group and an x. Here that would be a group with the name `1x`.
+/// Rewrites `$1` as `${1}`. In Traefik, `$1x` means group 1 followed by `x`, but the `regex` crate would look
+/// for a group named `1x`.
 fn braced(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 8);
     let mut rest = text;
@@ -304,14 +311,14 @@ impl Redirect {
     }
 }
 
-/// The host that a request asks for, in lower case and without its port; `None` if it names none, or nonsense.
+/// Returns the request's host in lowercase and without the port, or `None` if it is missing or invalid.
 pub fn host_of(head: &Parts) -> Option<String> {
     let text = match head.uri.authority() {
         Some(authority) => authority.as_str(),
         None => head.headers.get(HOST)?.to_str().ok()?,
     };
     let end = if text.starts_with('[') { text.find(']')? + 1 } else { text.find(':').unwrap_or(text.len()) };
-    // Containers get the text as it is, so there must be nothing else in it.
+    // The value is forwarded unchanged, so only a numeric port may follow the host.
     let port = text[end..].strip_prefix(':').unwrap_or(&text[end..]);
     if !port.bytes().all(|b| b.is_ascii_digit()) {
         return None;

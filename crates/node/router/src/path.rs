@@ -1,10 +1,11 @@
-//! Paths in one spelling. Clients can write `/admin` as `//admin`, `/%61dmin` or `/x/../admin`, and programs understand all
-//! of them. A rule that protects a folder must, too.
+//! Path normalization. Backends may treat `//admin`, `/%61dmin` and `/x/../admin` as `/admin`, so rules that
+//! protect a path must do the same.
 
 use std::borrow::Cow;
 
-/// The path that containers get: unreserved characters are not encoded, and there are no dot segments (RFC 3986, 6.2.2).
-/// `None`: an encoded slash beside two dots, of which nobody knows how a program reads it.
+/// Normalizes a path for forwarding by decoding unreserved characters and removing dot segments (RFC 3986,
+/// section 6.2.2). Returns `None` if a segment combines `..` with an encoded slash or a backslash, which
+/// backends interpret inconsistently.
 pub fn normal(path: &str) -> Option<Cow<'_, str>> {
     if !path.contains('%') && !path.contains("/.") && !path.starts_with("//") {
         return Some(Cow::Borrowed(path));
@@ -30,7 +31,7 @@ pub fn normal(path: &str) -> Option<Cow<'_, str>> {
     Some(Cow::Owned(format!("/{}{end}", parts.join("/"))))
 }
 
-/// The path that rules look at: nothing is encoded, and slashes are single.
+/// Returns the path used for rule matching: fully decoded, with repeated slashes collapsed.
 pub fn plain(normal: &str) -> Cow<'_, str> {
     if !normal.contains('%') && !normal.contains("//") {
         return Cow::Borrowed(normal);
@@ -45,7 +46,7 @@ pub fn plain(normal: &str) -> Cow<'_, str> {
     Cow::Owned(plain)
 }
 
-/// Replaces the encoded characters for which `is_meant` holds.
+/// Decodes the percent-encoded bytes accepted by `is_meant`.
 fn decoded(text: &str, is_meant: impl Fn(u8) -> bool) -> String {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());

@@ -1,4 +1,4 @@
-//! The connections of one thread to containers. Those that wait for the next request are used again.
+//! A per-thread pool of connections to containers.
 
 use crate::backend::{Address, Scheme};
 use crate::dial;
@@ -15,40 +15,40 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// How many connections to one address wait.
+/// Maximum number of idle connections per address.
 const MAX_IDLE_PER_ADDRESS: usize = 256;
-/// How long they wait.
+/// Time after which an idle connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(55);
-/// How long they wait if the service sleeps when nobody is connected to it.
+/// Idle timeout for services that scale to zero when they have no connections.
 const SCALE_TO_ZERO_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A server may close a waiting connection at the moment when the next request is sent. One that can't be repeated
-/// takes only connections that were in use until now.
+/// Maximum idle time of a connection reused for a non-retryable request. A server may close an idle
+/// connection just as a request is sent.
 const MAX_IDLE_FOR_NON_RETRYABLE: Duration = Duration::from_millis(500);
 
-/// Sends requests over one connection.
+/// The sending half of an HTTP/1.1 connection.
 pub type Sender = http1::SendRequest<RequestBody>;
 type SharedSender = http2::SendRequest<RequestBody>;
 
-/// The connections.
+/// One worker's backend connections.
 #[derive(Debug, Default)]
 pub struct Pool {
     waiting: RefCell<HashMap<Address, Vec<(Sender, Instant)>>>,
-    /// Each with the time of its last request.
+    /// HTTP/2 connections, each with the time of its last request.
     shared: RefCell<HashMap<Address, (SharedSender, Instant)>>,
-    /// For the router of each other node: breaks all connections through it, also those in use.
+    /// One token per relay, which aborts all connections through it, including active ones.
     relays: RefCell<HashMap<IpAddr, CancellationToken>>,
 }
 
 /// A connection for one request.
 #[derive(Debug)]
 pub enum Connection {
-    /// HTTP/1.1, with nobody else on it.
+    /// An exclusive HTTP/1.1 connection.
     Own(Sender),
-    /// HTTP/2.
+    /// A multiplexed HTTP/2 connection.
     Shared(SharedSender),
 }
 
-/// Runs the parts of HTTP/2 connections in this thread.
+/// An executor that spawns HTTP/2 tasks on the current thread.
 #[derive(Debug, Clone, Copy)]
 pub struct LocalExecutor;
 
@@ -59,12 +59,13 @@ impl<F: Future + 'static> Executor<F> for LocalExecutor {
 }
 
 impl Pool {
-    /// A connection to an address. `may_repeat`: the request can be sent again if the connection turns out to be closed.
+    /// Returns a pooled or new connection to `address`. `may_repeat` indicates that the request can be
+    /// retried if the connection turns out to be closed.
     pub async fn take(&self, address: Address, may_repeat: bool) -> io::Result<Connection> {
         match address.scheme {
             Scheme::Http => {
                 while let Some(mut sender) = self.waiting(address, may_repeat) {
-                    // It may not have noticed yet that its last answer is complete.
+                    // The connection may still be finishing its previous response.
                     if sender.is_ready() || sender.ready().await.is_ok() {
                         return Ok(Connection::Own(sender));
                     }
@@ -85,7 +86,8 @@ impl Pool {
         }
     }
 
-    /// Is cancelled when the node of an address is known to be dead; `None` for this node.
+    /// Returns a token that is canceled when the address's node is reported down, or `None` for a local
+    /// address.
     fn dead_node_token(&self, address: Address) -> Option<CancellationToken> {
         let mut relays = self.relays.borrow_mut();
         address.relay.map(|relay| relays.entry(relay.ip()).or_default().child_token())
@@ -94,14 +96,14 @@ impl Pool {
     fn waiting(&self, address: Address, may_repeat: bool) -> Option<Sender> {
         let mut waiting = self.waiting.borrow_mut();
         let here = waiting.get_mut(&address)?;
-        // The last one was in use most recently.
+        // The last entry is the most recently used.
         let is_young = |(_, since): &mut (Sender, Instant)| {
             since.elapsed() <= if may_repeat { IDLE_TIMEOUT } else { MAX_IDLE_FOR_NON_RETRYABLE }
         };
         here.pop_if(is_young).map(|(sender, _)| sender)
     }
 
-    /// Takes a connection back.
+    /// Returns a connection to the pool.
     pub fn put(&self, address: Address, sender: Sender) {
         if sender.is_closed() {
             return;
@@ -113,8 +115,8 @@ impl Pool {
         }
     }
 
-    /// Closes connections that have waited for too long, and those to containers that get no more requests. Those to dead nodes
-    /// break, so that their requests can go elsewhere.
+    /// Closes expired idle connections and those to removed containers. Connections to failed nodes are
+    /// aborted so that their requests can be retried elsewhere.
     pub fn prune(&self, Table { reached, dead, .. }: &Table) {
         for death in dead.iter().filter_map(|relay| self.relays.borrow_mut().remove(relay)) {
             death.cancel();
@@ -129,7 +131,7 @@ impl Pool {
             here.retain(|(sender, since)| !sender.is_closed() && may_stay(address, since));
             !here.is_empty()
         });
-        // Requests on such a connection go on without it being known here.
+        // Removing an HTTP/2 connection from the pool does not interrupt its in-flight requests.
         self.shared.borrow_mut().retain(|address, (sender, last)| {
             let is_needed = reached.get(&address.to.ip()) == Some(&false) || may_stay(address, last);
             !sender.is_closed() && reached.contains_key(&address.to.ip()) && is_needed
@@ -157,7 +159,7 @@ async fn open_shared(address: Address, death: Option<CancellationToken>) -> io::
     Ok(sender)
 }
 
-/// Runs a connection. Its errors reach whoever has sent a request.
+/// Spawns a task that drives a connection. Its errors surface through the requests.
 fn drive(connection: impl Future + 'static, death: Option<CancellationToken>) {
     match death {
         Some(death) => LocalExecutor.execute(death.run_until_cancelled_owned(connection)),
@@ -165,7 +167,7 @@ fn drive(connection: impl Future + 'static, death: Option<CancellationToken>) {
     }
 }
 
-/// A pool that bodies can refer to.
+/// Creates a reference-counted pool, so that response bodies can return connections to it.
 pub fn pool() -> Rc<Pool> {
     Rc::default()
 }

@@ -1,4 +1,4 @@
-//! The requests of the daemon to the router.
+//! The control protocol between the daemon and the reverse proxy.
 
 use gantry_helper::Identity;
 use gantry_model::http_ingress::HttpIngressService;
@@ -9,60 +9,62 @@ use std::fmt;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-/// The router among the helper processes. Raise the last part of the version with every change of requests or
-/// behaviour. [`Request::Sockets`] and its reply never change, because the next version asks this one.
+/// The reverse proxy's helper process identity. Increment the version suffix whenever the protocol or
+/// behavior changes. [`Request::Sockets`] and its reply must never change, because they are used across
+/// versions during upgrades.
 pub const IDENTITY: Identity = Identity { name: "router", version: concat!(env!("CARGO_PKG_VERSION"), "-2") };
 
-/// A request of the daemon.
+/// A request from the daemon to the reverse proxy.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Request {
-    /// Gives the sockets for requests without TLS and with TLS, and the one for other routers. Each message has at most two.
+    /// Starts serving an entry point on the attached listening socket. A message carries at most two sockets.
     Listen(EntryPoint),
-    /// Closes a door.
+    /// Closes an entry point's listener.
     Close(EntryPoint),
-    /// Asks for the numbers of the sockets in the router's process. The next version takes them over.
+    /// Requests the listeners' file descriptor numbers, so that the next version can take them over.
     Sockets,
-    /// Changes what the router knows.
+    /// Updates the proxy's configuration.
     Follow(Box<Update>),
-    /// Asks what the router has counted.
+    /// Requests per-service metrics.
     #[serde(rename = "Figures")]
     Metrics,
-    /// Asks for which services requests wait. The reply comes when these are others than the known ones, or after a second.
+    /// Long-polls for the set of services with waiting requests. The reply is sent when it differs from the
+    /// given set, or after one second.
     Waiting(BTreeSet<ServiceId>),
 }
 
-/// What a socket is for.
+/// The role of a listening socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum EntryPoint {
-    /// Requests without TLS.
+    /// Plain HTTP.
     Plain,
-    /// Requests with TLS.
+    /// HTTPS and TLS-based TCP routes.
     Secure,
-    /// Connections of other nodes' routers to containers of this node.
+    /// Connections relayed from other nodes to local containers.
     Relay,
-    /// Connections to services without a task, which the firewall leads here.
+    /// Connections that the firewall redirects here because their service has no tasks.
     Wake,
 }
 
-/// What has changed. Fields without a value stay as they are.
+/// An incremental configuration update. Fields that are `None` are left unchanged.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Update {
-    /// Whether everything known before is forgotten.
+    /// Whether to discard all previous state first.
     pub afresh: bool,
     /// New and changed services.
     pub services: Vec<HttpIngressService>,
-    /// Removed ones.
+    /// IDs of removed services.
     pub gone: Vec<ServiceId>,
-    /// The node and its neighbours.
+    /// The configuration of this node and its peers.
     pub place: Option<NodeConfig>,
     /// Certificates with their keys, in PEM form.
     pub certificates: Option<Vec<String>>,
-    /// Answers to ACME servers.
+    /// Pending ACME challenges.
     pub challenges: Option<Vec<Challenge>>,
 }
 
-/// Prints no keys.
+/// Omits private keys.
 impl fmt::Debug for Update {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Update")
@@ -74,61 +76,61 @@ impl fmt::Debug for Update {
     }
 }
 
-/// The proof for an ACME server that this cluster answers for a host.
+/// An ACME challenge, which proves that this cluster controls a hostname.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Challenge {
-    /// The host.
+    /// The hostname being validated.
     pub host: String,
-    /// What the server asks for.
+    /// The challenge token issued by the ACME server.
     pub token: String,
     /// The key authorization (RFC 8555, 8.1).
     pub answer: String,
 }
 
-/// Where a router is.
+/// Node-specific settings for the reverse proxy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeConfig {
-    /// Its node.
+    /// This node's ID.
     pub node: NodeId,
-    /// The other nodes, and where their routers take connections for their containers.
+    /// The relay address of every other node.
     pub others: BTreeMap<NodeId, IpAddr>,
-    /// The file for a line about each request.
+    /// Path of the access log, or `None` to disable it.
     pub access_log: Option<PathBuf>,
 }
 
-/// A reply of the router.
+/// A reply from the reverse proxy.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Reply {
-    /// The request was carried out.
+    /// The request succeeded.
     Done,
-    /// Answer to [`Request::Sockets`].
+    /// The file descriptor numbers requested by [`Request::Sockets`].
     Sockets(BTreeMap<EntryPoint, i32>),
-    /// Answer to [`Request::Metrics`].
+    /// The metrics requested by [`Request::Metrics`].
     #[serde(rename = "Figures")]
     Metrics(Vec<Metrics>),
-    /// Answer to [`Request::Waiting`].
+    /// The services with waiting requests, in reply to [`Request::Waiting`].
     Waiting(BTreeSet<ServiceId>),
-    /// The request failed, for this reason.
+    /// The request failed with this error message.
     Failed(String),
 }
 
-/// What a router has counted of one service since it was started.
+/// One service's request metrics since the reverse proxy started.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Metrics {
-    /// Id of the service.
+    /// The service ID.
     pub service: ServiceId,
-    /// Requests that are being answered.
+    /// Number of in-flight requests.
     pub at_once: u64,
-    /// Answers by the first digit of their status, from 1 to 5.
+    /// Number of responses per status class, from 1xx to 5xx.
     pub answers: [u64; 5],
-    /// How long the heads of all answers took together, in seconds.
+    /// Total time to response headers, in seconds.
     pub seconds: f64,
-    /// Requests that wait for a task.
+    /// Number of requests waiting for a task.
     pub waiting: u64,
 }
 
-/// The port at which routers take connections for containers of their nodes. It is Docker's port for gossip, so no
-/// service publishes it.
+/// The TCP port for connections relayed between nodes. Docker uses this port for gossip, so services do not
+/// publish it.
 pub const RELAY_PORT: u16 = 7946;

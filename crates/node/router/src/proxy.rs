@@ -1,8 +1,8 @@
-//! Answers one request: finds the service that wants it, chooses a task, and passes both directions on.
+//! Proxies a request: matches a route, selects a task, and streams the request and response.
 //!
-//! A request is sent again only if that is safe: it never reached a container, or it only reads and has no body.
+//! A request is only retried if it never reached a container, or if it has a safe method and no body.
 //!
-//! The future of each request is copied a few times. So what rarely happens in it is in a box.
+//! Each request's future is moved several times, so rarely used branches are boxed to keep it small.
 
 use crate::backend::{InFlightGuard, Service, Task, WaitingGuard};
 use crate::client::Client;
@@ -33,24 +33,25 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// How long a request waits for a service without tasks: it is being started, or replaced.
+/// Maximum time that a request waits for a task while its service is starting or being replaced.
 const TASK_WAIT_TIMEOUT: Duration = Duration::from_secs(15);
-/// The shortest and the longest pause after no task has taken a connection. A program that was just started listens soon.
+/// Initial and maximum backoff when no task accepts a connection. Both are short, because a new process
+/// usually starts listening quickly.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
-/// How many connections may turn out to be closed before a request is sent.
+/// Maximum number of retries when a connection closes before the request is sent.
 const MAX_UNSENT_RETRIES: u32 = 8;
-/// Where ACME servers look for their answers (RFC 8555, 8.3).
+/// Path prefix for ACME HTTP-01 challenges (RFC 8555, section 8.3).
 const ACME_CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
-/// Why a request gets no answer of a container.
+/// The reason no backend response was received.
 enum Failure {
-    /// No task could be asked. If there are some, none takes connections at this port.
+    /// No task was available. Holds the port if tasks exist but none accepted a connection.
     NoTask(Option<u16>),
-    /// The connection broke after the request was sent.
+    /// The connection failed after the request was sent.
     Broken(BoxError),
 }
 
-/// Answers a request.
+/// Handles one client request.
 pub async fn answer(
     worker: Rc<Worker>,
     origin: Rc<Origin>,
@@ -70,7 +71,7 @@ pub async fn answer(
     Ok(response)
 }
 
-/// One request on its way.
+/// The state of a request being proxied.
 struct ProxyRequest {
     worker: Rc<Worker>,
     client: Client,
@@ -94,8 +95,9 @@ impl ProxyRequest {
         }
         let wanted = self.find(&table, &head, &host)?;
         if let Some(reason) = wanted.closed() {
-            tracing::debug!(host, reason, "a closed route was asked for");
-            let text = "this page is closed, because the labels of its service have a mistake (see: gantry service hosts)";
+            tracing::debug!(host, reason, "rejected a request for a disabled route");
+            let text =
+                "this route is disabled because its service has invalid labels (see: gantry service hosts)";
             return Err(LocalResponse::new(StatusCode::SERVICE_UNAVAILABLE, text));
         }
         let is_secure = self.client.entry_point == EntryPoint::Secure;
@@ -107,7 +109,7 @@ impl ProxyRequest {
             wanted.shares.iter().find_map(|share| cookie(&head.headers, share.target.sticky.as_deref()?));
         let share = wanted.share(seat.as_deref(), self.worker.draw());
         let share = share.ok_or_else(|| {
-            LocalResponse::new(StatusCode::SERVICE_UNAVAILABLE, "no service takes this request")
+            LocalResponse::new(StatusCode::SERVICE_UNAVAILABLE, "no service is available for this request")
         })?;
         if let Some(line) = line {
             line.service.clone_from(&share.service.name);
@@ -119,7 +121,7 @@ impl ProxyRequest {
         let others = wanted.shares.iter().filter(|other| !std::ptr::eq(*other, share));
         let guards = others.flat_map(|other| &other.middlewares).filter(|step| step.is_guard());
         let may_pause = head.version == Version::HTTP_2;
-        // Steps come later. What they set is not the client's to take off.
+        // Do this before running middleware, so that clients cannot strip the headers it sets.
         let upgrade = headers::forward(&mut head, from, &host, share.target.passes_host);
         for step in guards.chain(&share.middlewares) {
             Box::pin(step.before(&mut head, context, &self.worker.shared.limits)).await?;
@@ -148,7 +150,7 @@ impl ProxyRequest {
             client: self.client.address.ip(),
         };
         table.find(&asked, self.client.entry_point).ok_or_else(|| {
-            LocalResponse::new(StatusCode::NOT_FOUND, &format!("no service answers for {host} here"))
+            LocalResponse::new(StatusCode::NOT_FOUND, &format!("no route matches this request for {host}"))
         })
     }
 
@@ -165,7 +167,7 @@ impl ProxyRequest {
         RequestBody::new(content, may_pause)
     }
 
-    /// Asks tasks until one answers.
+    /// Forwards the request, records metrics and prepares the response for the client.
     async fn ask(
         &self,
         head: Parts,
@@ -177,23 +179,23 @@ impl ProxyRequest {
         let counts = &share.service.counts;
         let asked = self.ask_tasks(Request::from_parts(head, body), share, seat.as_deref()).await;
         let (mut response, new_seat, lease) = asked.map_err(|failure| {
-            // A body that is too large is the client's error, and is answered with 413.
+            // An oversized body is a client error (413).
             let is_client_error = matches!(&failure, Failure::Broken(error) if is_too_large(&**error));
             counts.answers[if is_client_error { 3 } else { 4 }].fetch_add(1, Ordering::Relaxed);
             match failure {
                 Failure::NoTask(port) => {
                     let name = &share.service.name;
                     let text = match port {
-                        Some(port) => format!("no container of service {name} listens on port {port}; the label gantry.http.port can name another one"),
-                        None => format!("service {name} has no task that answers"),
+                        Some(port) => format!("no container of service {name} listens on port {port}; set the gantry.http.port label to use a different port"),
+                        None => format!("service {name} has no available tasks"),
                     };
                     tracing::warn!(service = name, "{text}");
                     LocalResponse::new(StatusCode::SERVICE_UNAVAILABLE, &text).with(http::header::RETRY_AFTER, "5")
                 }
                 Failure::Broken(error) if is_too_large(&*error) => LocalResponse::too_large(),
                 Failure::Broken(error) => {
-                    tracing::debug!(service = share.service.name, error, "a container broke off");
-                    let text = format!("service {} broke off while it answered", share.service.name);
+                    tracing::debug!(service = share.service.name, error, "backend request failed");
+                    let text = format!("service {} did not return a complete response", share.service.name);
                     LocalResponse::new(StatusCode::BAD_GATEWAY, &text)
                 }
             }
@@ -216,7 +218,8 @@ impl ProxyRequest {
         Ok(response.map(|body| ResponseBody::passed(body, lease)))
     }
 
-    /// Gives the answer, and the seat of its task if the client must learn it.
+    /// Tries tasks until one responds. Also returns the task's sticky cookie value if the client needs a new
+    /// one.
     async fn ask_tasks(
         &self,
         mut request: Request<RequestBody>,
@@ -228,15 +231,15 @@ impl ProxyRequest {
         let mut tried: Vec<TaskId> = Vec::new();
         let mut pause = BACKOFF_RANGE.0;
         let (mut later, mut port, mut was_repeated, mut unsent) = (None, None, false, 0);
-        // Counts as long as no task takes the request. So the service is not put to sleep meanwhile.
+        // Count the request as waiting until a task accepts it, so that the service is not scaled to zero.
         let mut waiting = None;
         loop {
-            // The service may have got other tasks while this request waited.
+            // The service's tasks may have changed while this request was waiting.
             let service: &Service = later.as_deref().unwrap_or(&share.service);
             let Some(task) = service.choose(seat, &tried, self.worker.draw()) else {
                 waiting.get_or_insert_with(|| WaitingGuard::new(&service.counts));
                 if !tried.is_empty() {
-                    // None of them answers. Perhaps the managers know of a new one soon.
+                    // All tasks failed. Back off, since the managers may soon report a new one.
                     tried.clear();
                     if self.begun.elapsed() > TASK_WAIT_TIMEOUT {
                         return Err(Failure::NoTask(port));
@@ -254,7 +257,7 @@ impl ProxyRequest {
             let connection = match self.worker.pool.take(address, may_repeat).await {
                 Ok(connection) => connection,
                 Err(error) => {
-                    tracing::debug!(service = service.name, to = %address.to, %error, "a task takes no connection");
+                    tracing::debug!(service = service.name, to = %address.to, %error, "failed to connect to a task");
                     task.load.mark_failed();
                     tried.push(task.id().clone());
                     port = Some(address.to.port());
@@ -269,14 +272,14 @@ impl ProxyRequest {
                     let is_new = share.target.sticky.is_some() && seat != Some(&task.seat);
                     return Ok((response, is_new.then(|| task.seat.clone()), lease));
                 }
-                // It was not sent, because the container has closed a connection that waited.
+                // The request was not sent, because the container closed the idle connection.
                 Err((Some(back), _)) if unsent < MAX_UNSENT_RETRIES => {
                     unsent += 1;
                     request = *back;
                 }
                 Err((Some(_), error)) => return Err(Failure::Broken(error)),
                 Err((None, error)) => match again {
-                    // A request that breaks its server must not break all of them.
+                    // Retry only once, so that a request that crashes its backend cannot crash them all.
                     Some(same) if !was_repeated => {
                         was_repeated = true;
                         task.load.mark_failed();
@@ -290,12 +293,12 @@ impl ProxyRequest {
         }
     }
 
-    /// A service with the tasks that it has now.
+    /// Returns the latest state of `service`.
     fn present(&self, service: &Service) -> Option<Arc<Service>> {
         self.worker.shared.table().services.get(&service.id).cloned()
     }
 
-    /// Sends a request. After an error, it comes back if it was not sent.
+    /// Sends a request. On error, the request is returned if it was never sent.
     async fn send(
         &self,
         connection: Connection,
@@ -322,7 +325,7 @@ impl ProxyRequest {
         }
     }
 
-    /// Both sides speak another protocol from now on, such as WebSocket.
+    /// Completes a protocol upgrade, such as to WebSocket, and relays data in both directions.
     fn switch(
         &self,
         mut response: Response<Incoming>,
@@ -337,7 +340,7 @@ impl ProxyRequest {
                 let _counted = counted;
                 let (Ok(client), Ok(container)) = tokio::join!(client, container) else { return };
                 let (mut client, mut container) = (TokioIo::new(client), TokioIo::new(container));
-                // It ends when one side has gone.
+                // An error just means that one side disconnected.
                 drop(tokio::io::copy_bidirectional(&mut client, &mut container).await);
             });
         }
@@ -345,30 +348,36 @@ impl ProxyRequest {
     }
 }
 
-/// Refuses what programs could read in two ways, and gives the path its one spelling. Returns the host.
+/// Rejects ambiguous requests, normalizes the path, and returns the host.
 fn checked(head: &mut Parts) -> Result<String, LocalResponse> {
     let refused = |text: &str| LocalResponse::new(StatusCode::BAD_REQUEST, text);
-    let host = host_of(head).ok_or_else(|| refused("the request names no host"))?;
+    let host = host_of(head).ok_or_else(|| refused("missing or invalid Host header"))?;
     for name in [HOST, TRANSFER_ENCODING] {
         if head.headers.get_all(&name).iter().nth(1).is_some() {
-            return Err(refused(&format!("the request has several headers {name}")));
+            return Err(refused(&format!("multiple {name} headers are not allowed")));
         }
     }
     let coding = head.headers.get(TRANSFER_ENCODING);
     if coding.is_some_and(|coding| !coding.as_bytes().eq_ignore_ascii_case(b"chunked")) {
-        return Err(LocalResponse::new(StatusCode::NOT_IMPLEMENTED, "the only transfer coding is chunked"));
+        return Err(LocalResponse::new(
+            StatusCode::NOT_IMPLEMENTED,
+            "only the chunked transfer coding is supported",
+        ));
     }
     if head.method == Method::CONNECT {
-        return Err(LocalResponse::new(StatusCode::METHOD_NOT_ALLOWED, "this is no proxy for clients"));
+        return Err(LocalResponse::new(
+            StatusCode::METHOD_NOT_ALLOWED,
+            "the CONNECT method is not supported",
+        ));
     }
     let path = path::normal(head.uri.path());
-    if let Cow::Owned(path) = path.ok_or_else(|| refused("the path can be read in two ways"))? {
+    if let Cow::Owned(path) = path.ok_or_else(|| refused("the request path is ambiguous"))? {
         set_path(&mut head.uri, &path);
     }
     Ok(host)
 }
 
-/// The same request without a body.
+/// Clones a request without its body.
 fn copy(request: &Request<RequestBody>) -> Request<RequestBody> {
     let mut same = Request::new(RequestBody::default());
     same.method_mut().clone_from(request.method());

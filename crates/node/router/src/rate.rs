@@ -1,4 +1,4 @@
-//! How many requests a client may send.
+//! Per-client rate limiting with token buckets.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -6,26 +6,27 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How many clients are remembered. If there are more, those that have sent nothing for longest are forgotten.
+/// Maximum number of tracked clients. At the limit, clients idle for a minute are evicted, or all clients if
+/// none are idle.
 const MAX_CLIENTS: usize = 100_000;
 
 /// A rate or a burst that is not a positive, finite number.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("a limit must be above zero")]
+#[error("the rate limit must be greater than zero")]
 pub struct InvalidLimit;
 
-/// A limit.
+/// The parameters of a token bucket.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RateLimit {
     name: Arc<str>,
-    /// Requests in a second.
+    /// Sustained rate, in requests per second.
     average: f64,
-    /// Requests at once.
+    /// Maximum burst size, in requests.
     burst: f64,
 }
 
 impl RateLimit {
-    /// A limit with a name, under which its clients are remembered.
+    /// Creates a rate limit. Limits with the same name share their per-client buckets.
     pub fn new(name: &str, average: f64, burst: f64) -> Result<Self, InvalidLimit> {
         let is_right = |number: f64| number.is_finite() && number > 0.0;
         if !is_right(average) || !is_right(burst) {
@@ -35,7 +36,7 @@ impl RateLimit {
     }
 }
 
-/// What clients have used of their limits.
+/// The token buckets of all clients.
 #[derive(Debug, Default)]
 pub struct RateLimiter {
     clients: Mutex<HashMap<(Arc<str>, IpAddr), TokenBucket>>,
@@ -48,7 +49,7 @@ struct TokenBucket {
 }
 
 impl RateLimiter {
-    /// Counts a request. `Err` says how long the client has to wait.
+    /// Takes a token for a request. `Err` holds the time until one is available.
     pub fn take(&self, rate: &RateLimit, client: IpAddr, now: Instant) -> Result<(), Duration> {
         let mut clients = self.clients.lock();
         if clients.len() >= MAX_CLIENTS {
@@ -71,7 +72,8 @@ impl RateLimiter {
     }
 }
 
-/// A single client with IPv6 may have all addresses of a /64 network.
+/// Returns the address under which a client is limited. IPv6 addresses are truncated to /64, since one client
+/// may control the whole prefix.
 pub fn client_key(client: IpAddr) -> IpAddr {
     match client {
         IpAddr::V4(_) => client,

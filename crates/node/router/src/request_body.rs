@@ -1,4 +1,4 @@
-//! The body of a request that the router forwards to a container.
+//! Request bodies forwarded to containers.
 
 use bytes::Bytes;
 use http_body_util::Limited;
@@ -8,39 +8,40 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::Sleep;
 
-/// Any error.
+/// A type-erased error.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 #[derive(Debug, thiserror::Error)]
-#[error("the client has sent nothing for too long")]
+#[error("timed out waiting for the request body")]
 struct IdleTimeout;
 
-/// How long a client may be silent in the middle of a request.
+/// Maximum time between chunks of a request body.
 const BODY_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The body of a request to a container.
 #[derive(Debug, Default)]
 pub struct RequestBody {
     content: Content,
-    /// Ends the request of a client that has become silent; `None`: it may be.
+    /// The idle timer, which is only set while waiting for data.
     timeout: Option<Pin<Box<Sleep>>>,
     may_pause: bool,
 }
 
-/// What a request contains.
+/// The source of a request body.
 #[derive(Debug, Default)]
 pub enum Content {
-    /// Nothing.
+    /// No body.
     #[default]
     Empty,
-    /// As it comes.
+    /// A body streamed without a size limit.
     Whole(Incoming),
-    /// At most a number of bytes.
+    /// A body streamed with a size limit.
     Limited(Limited<Incoming>),
 }
 
 impl RequestBody {
-    /// A body. Streams of HTTP/2 may pause as long as they like, because their connection is watched.
+    /// Creates a body. `may_pause` disables the idle timeout for HTTP/2 streams, whose connections are
+    /// monitored by keepalive pings.
     pub fn new(content: Content, may_pause: bool) -> Self {
         Self { content, timeout: None, may_pause }
     }

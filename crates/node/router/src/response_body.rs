@@ -1,4 +1,4 @@
-//! The body of a response to a client. When it ends, its connection returns to the pool.
+//! Response bodies sent to clients. When a body ends, its backend connection returns to the pool.
 
 use crate::backend::{Address, InFlightGuard};
 use crate::log::Line;
@@ -9,12 +9,12 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-/// The body of an answer to a client.
+/// The body of a response to a client.
 #[derive(Debug)]
 pub struct ResponseBody {
     kind: Kind,
     lease: Option<Lease>,
-    /// The line about the request is written when the body has ended.
+    /// The access log entry, which is written when the body is dropped.
     pub line: Option<Box<Line>>,
 }
 
@@ -24,26 +24,26 @@ enum Kind {
     Passed { body: Incoming, has_ended: bool },
 }
 
-/// A connection to a container that is in use until the body has ended.
+/// A backend connection that stays checked out until the response body ends.
 #[derive(Debug)]
 pub struct Lease {
-    /// Where the connection goes afterwards.
+    /// The pool to return the connection to.
     pub pool: Rc<Pool>,
-    /// Where it leads.
+    /// The connection's destination.
     pub address: Address,
-    /// The connection; `None` if others use it, too.
+    /// The HTTP/1.1 connection, or `None` for a shared HTTP/2 connection.
     pub sender: Option<Sender>,
-    /// Counts the request as long as it lives.
+    /// The guard that counts the request as in flight.
     pub counted: InFlightGuard,
 }
 
 impl ResponseBody {
-    /// A text of the router.
+    /// Creates a body from locally generated text.
     pub fn text(text: Bytes) -> Self {
         Self { kind: Kind::Text(Some(text).filter(|text| !text.is_empty())), lease: None, line: None }
     }
 
-    /// The body of a container's answer.
+    /// Creates a body that streams a container's response.
     pub fn passed(body: Incoming, lease: Lease) -> Self {
         Self { kind: Kind::Passed { body, has_ended: false }, lease: Some(lease), line: None }
     }
@@ -91,7 +91,7 @@ impl Body for ResponseBody {
 
 impl Drop for ResponseBody {
     fn drop(&mut self) {
-        // A connection whose answer was not read to its end can't be used again.
+        // A connection can only be reused if its response was fully read.
         let has_ended = self.is_end_stream();
         if let Some(Lease { pool, address, sender: Some(sender), .. }) = self.lease.take()
             && has_ended

@@ -1,48 +1,47 @@
-//! Rules: which requests a route takes, in the language of Traefik's labels, such as
-//! ``Host(`shop.example.org`) && !PathPrefix(`/admin`)``. The forms of its versions 2 and 3 are understood.
+//! Routing rules in Traefik v2 and v3 syntax, such as ``Host(`shop.example.org`) && !PathPrefix(`/admin`)``.
 
 use gantry_model::overlay::Subnet;
 use http::{HeaderMap, HeaderName, Method};
 use regex::{Regex, RegexBuilder};
 use std::net::IpAddr;
 
-/// How deep parentheses and negations may be nested.
+/// Maximum nesting depth of parentheses and negations.
 const MAX_DEPTH: usize = 32;
-/// The memory that a compiled pattern may take.
+/// Maximum size of a compiled regular expression, in bytes.
 const MAX_REGEX_SIZE: usize = 1 << 20;
 
-/// A rule.
+/// A condition that a request must satisfy to match a route.
 #[derive(Debug, Clone)]
 pub enum Rule {
-    /// All of them hold.
+    /// Matches if all of the rules match.
     All(Vec<Rule>),
-    /// One of them holds.
+    /// Matches if any of the rules matches.
     Any(Vec<Rule>),
-    /// It does not hold.
+    /// Matches if the inner rule does not.
     Not(Box<Rule>),
-    /// The host is this one, in lower case.
+    /// Matches an exact lowercase hostname.
     Host(String),
-    /// The host matches.
+    /// Matches the hostname against a regular expression.
     HostPattern(Regex),
-    /// The path is this one.
+    /// Matches an exact path.
     Path(String),
-    /// The path begins so.
+    /// Matches paths that start with a prefix.
     PathPrefix(String),
-    /// The path is this folder, or something in it.
+    /// Matches a path and its subpaths, on segment boundaries.
     Below(String),
-    /// The path matches.
+    /// Matches the path against a regular expression.
     PathPattern(Regex),
-    /// The method is this one.
+    /// Matches an HTTP method.
     Method(Method),
-    /// A header has this value.
+    /// Matches a header with an exact value.
     Header(HeaderName, String),
-    /// A header's value matches.
+    /// Matches a header value against a regular expression.
     HeaderPattern(HeaderName, Regex),
-    /// The query has this pair, or this name with any value.
+    /// Matches a query parameter with the given value, or with any value if `None`.
     Query(String, Option<String>),
-    /// The value of a name in the query matches.
+    /// Matches a query parameter's value against a regular expression.
     QueryPattern(String, Regex),
-    /// The client's address is in this network.
+    /// Matches clients in a subnet.
     Client(Subnet),
 }
 
@@ -53,68 +52,68 @@ pub enum RuleError {
     #[error("unexpected {0:?}")]
     Trailing(String),
     /// Parentheses or negations are nested too deeply.
-    #[error("it is nested more than {MAX_DEPTH} times")]
+    #[error("the rule is nested more than {MAX_DEPTH} levels deep")]
     TooDeep,
     /// A closing parenthesis is missing.
     #[error("a parenthesis is not closed")]
     UnclosedParenthesis,
     /// This text does not start with a matcher.
-    #[error("expected something like Host(`a.example`) at {0:?}")]
+    #[error("expected a matcher such as Host(`a.example`) at {0:?}")]
     ExpectedMatcher(String),
     /// No matcher has this name.
-    #[error("{0}(…) is not known")]
+    #[error("unknown matcher {0}(…)")]
     UnknownMatcher(String),
     /// An argument of this matcher is followed by unexpected text.
     #[error("expected , or ) in {0}(…)")]
     ExpectedSeparator(String),
     /// An argument of this matcher is not quoted.
-    #[error("the values of {0}(…) stand in `backticks`")]
+    #[error("the arguments of {0}(…) must be quoted with `backticks`")]
     UnquotedValue(String),
     /// An argument of this matcher has no closing quote.
-    #[error("a value of {0}(…) has no end")]
+    #[error("missing closing quote in {0}(…)")]
     UnclosedQuote(String),
     /// This matcher has no arguments.
-    #[error("{0}() has no value")]
+    #[error("{0}() requires an argument")]
     NoValue(String),
     /// This matcher needs exactly two arguments.
     #[error("{0}(…) takes a name and a value")]
     ExpectedPair(String),
     /// An invalid header name.
-    #[error("{0:?} is no name of a header")]
+    #[error("invalid header name {0:?}")]
     HeaderName(String),
     /// An invalid HTTP method.
-    #[error("{0:?} is no method")]
+    #[error("invalid HTTP method {0:?}")]
     Method(String),
     /// An invalid IP address or subnet.
-    #[error("{0:?} is neither an address nor a network")]
+    #[error("invalid IP address or subnet {0:?}")]
     Network(String),
     /// A regular expression that does not compile.
-    #[error("{0:?} is not a regular expression, or too large")]
+    #[error("regular expression {0:?} is invalid or too large")]
     Pattern(String),
     /// A placeholder in this pattern has no closing brace.
-    #[error("a part of {0:?} is not closed")]
+    #[error("a placeholder in {0:?} is not closed")]
     UnclosedPlaceholder(String),
 }
 
-/// What rules look at.
+/// The request attributes that rules match against.
 #[derive(Debug, Clone, Copy)]
 pub struct MatchInput<'r> {
-    /// The host in lower case, without its port.
+    /// The lowercase hostname, without the port.
     pub host: &'r str,
-    /// The path.
+    /// The normalized, decoded request path.
     pub path: &'r str,
-    /// The query, if there is one.
+    /// The raw query string, if any.
     pub query: Option<&'r str>,
-    /// The method.
+    /// The request method.
     pub method: &'r Method,
-    /// The headers.
+    /// The request headers.
     pub headers: &'r HeaderMap,
-    /// The client.
+    /// The client's IP address.
     pub client: IpAddr,
 }
 
 impl Rule {
-    /// Whether a request is meant.
+    /// Returns whether the rule matches a request.
     pub fn takes(&self, asked: &MatchInput<'_>) -> bool {
         match self {
             Self::All(rules) => rules.iter().all(|rule| rule.takes(asked)),
@@ -144,7 +143,8 @@ impl Rule {
         }
     }
 
-    /// The hosts of which one must be asked for; `None` if it may be any.
+    /// Returns the hostnames that the rule is restricted to, or `None` if it is not restricted to a fixed
+    /// list.
     pub fn hosts(&self) -> Option<Vec<&str>> {
         match self {
             Self::Host(host) => Some(vec![host]),
@@ -157,7 +157,7 @@ impl Rule {
         }
     }
 
-    /// Whether it names a host, by itself or by a pattern. A pattern that fits every host names none.
+    /// Returns whether the rule refers to `host`, literally or by pattern. Catch-all patterns do not count.
     pub fn names(&self, host: &str) -> bool {
         match self {
             Self::Host(own) => own == host,
@@ -167,7 +167,12 @@ impl Rule {
         }
     }
 
-    /// Reads a rule.
+    /// Parses a rule in Traefik syntax.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the syntax is invalid, the rule is nested too deeply, or a matcher is unknown or has invalid
+    /// arguments.
     pub fn parse(text: &str) -> Result<Self, RuleError> {
         let mut reader = Reader { rest: text, depth: 0 };
         let rule = reader.any()?;
@@ -178,7 +183,7 @@ impl Rule {
     }
 }
 
-/// Whether a path is a folder, or something in it.
+/// Returns whether `path` is `dir` or one of its subpaths.
 pub fn is_below(path: &str, dir: &str) -> bool {
     let dir = dir.trim_end_matches('/');
     path.strip_prefix(dir).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -188,7 +193,11 @@ fn pairs(query: Option<&str>) -> impl Iterator<Item = (&str, &str)> {
     query.unwrap_or_default().split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")))
 }
 
-/// A pattern whose search takes time in proportion to the text only.
+/// Compiles a size-limited regular expression that matches in linear time.
+///
+/// # Errors
+///
+/// Returns [`RuleError::Pattern`] if the syntax is invalid or the compiled size exceeds 1 MiB.
 pub fn pattern(text: &str) -> Result<Regex, RuleError> {
     RegexBuilder::new(text)
         .size_limit(MAX_REGEX_SIZE)
@@ -299,7 +308,7 @@ fn matcher(name: &str, values: &[&str]) -> Result<Rule, RuleError> {
     match name {
         "Host" | "HostHeader" => each(&|host| Ok(Rule::Host(host.to_ascii_lowercase()))),
         "HostRegexp" => each(&|text| Ok(Rule::HostPattern(named_pattern(text, "[^.]+")?))),
-        // In version 2, a path may have named parts.
+        // In Traefik v2, paths may contain named placeholders.
         "Path" => each(&|path| match path.contains('{') {
             true => Ok(Rule::PathPattern(named_pattern(path, "[^/]+")?)),
             false => Ok(Rule::Path(path.to_owned())),
@@ -322,7 +331,7 @@ fn matcher(name: &str, values: &[&str]) -> Result<Rule, RuleError> {
         }
         "Query" => match values {
             [name, value] => Ok(Rule::Query((*name).to_owned(), Some((*value).to_owned()))),
-            // Version 2 has one text.
+            // Traefik v2 uses a single `name=value` argument.
             _ => each(&|text| {
                 let (name, value) = text.split_once('=').map_or((text, None), |(n, v)| (n, Some(v)));
                 Ok(Rule::Query(name.to_owned(), value.map(str::to_owned)))
@@ -334,7 +343,11 @@ fn matcher(name: &str, values: &[&str]) -> Result<Rule, RuleError> {
     }
 }
 
-/// A network, or a single address.
+/// Parses a CIDR subnet or a single IP address.
+///
+/// # Errors
+///
+/// Returns [`RuleError::Network`] if `text` is neither.
 pub fn network(text: &str) -> Result<Subnet, RuleError> {
     let bad = || RuleError::Network(text.to_owned());
     match text.parse::<IpAddr>() {
@@ -343,8 +356,8 @@ pub fn network(text: &str) -> Result<Subnet, RuleError> {
     }
 }
 
-/// A pattern in which version 2 writes `{name:expression}` or `{name}` for a part. Everything else is meant literally
-/// then. Without such a part it is a regular expression, as in version 3.
+/// Compiles a Traefik v2 pattern of literal text with `{name:expression}` or `{name}` placeholders. Text
+/// without placeholders is treated as a regular expression, as in v3.
 fn named_pattern(text: &str, any: &str) -> Result<Regex, RuleError> {
     let is_part = |part: &str| part.split(':').next().is_some_and(|name| name.parse::<u32>().is_err());
     let has_parts = text
@@ -427,15 +440,15 @@ mod tests {
     #[test]
     fn wrong_rules_say_what_is_wrong() {
         for (rule, part) in [
-            ("", "expected something like Host"),
+            ("", "expected a matcher such as Host"),
             ("Host(a.example)", "backticks"),
             ("Host(`a.example`", "expected , or )"),
-            ("Host(`a.example", "has no end"),
+            ("Host(`a.example", "missing closing quote"),
             ("Host(`a`) Host(`b`)", "unexpected"),
             ("(Host(`a`)", "not closed"),
-            ("Hots(`a`)", "Hots(…) is not known"),
+            ("Hots(`a`)", "unknown matcher Hots(…)"),
             ("PathRegexp(`(`)", "regular expression"),
-            ("ClientIP(`300.1.1.1`)", "neither an address"),
+            ("ClientIP(`300.1.1.1`)", "invalid IP address or subnet"),
             (&"!".repeat(100_000), "nested"),
             (&"(".repeat(100_000), "nested"),
         ] {

@@ -1,4 +1,4 @@
-//! The router's process.
+//! The reverse proxy process.
 
 use crate::protocol::{IDENTITY, Reply, Request};
 use crate::worker::Shared;
@@ -12,30 +12,30 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long open requests may take to end after another process has taken the new ones.
+/// Maximum time to drain open requests after another process has taken over the listeners.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why the router could not start.
+/// An error that prevents the reverse proxy from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The arguments are wrong.
+    /// The command-line arguments are invalid.
     #[error("usage: router --dir DIR")]
     Usage,
-    /// The threads could not be started.
-    #[error("start the workers")]
+    /// The worker threads could not be started.
+    #[error("failed to start the worker threads")]
     Workers(#[source] std::io::Error),
-    /// The router cannot listen to its daemon.
-    #[error("serve the daemon in {dir}")]
+    /// The control socket could not be opened.
+    #[error("failed to open the control socket in {dir}")]
     Serve {
-        /// The folder.
+        /// The directory for the control socket.
         dir: PathBuf,
-        /// Cause.
+        /// The underlying error.
         #[source]
         source: gantry_helper::Error,
     },
 }
 
-/// Runs the router. `args` are the arguments after the command's name.
+/// Runs the reverse proxy. `args` are the arguments after the subcommand name.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     match run(args) {
         Ok(()) => ExitCode::SUCCESS,

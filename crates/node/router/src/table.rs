@@ -1,4 +1,4 @@
-//! The table of all routes: which services a request may go to. It is made anew at every change, and never changed.
+//! The routing table. It is immutable, and is rebuilt on every configuration change.
 
 use crate::backend::Service;
 use crate::labels::{self, EntryPoints, NamedMiddlewares, Route, ServiceRoutes, Target, TcpRoute};
@@ -11,20 +11,20 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-/// What the daemon has told.
+/// The configuration received from the daemon.
 #[derive(Debug, Default)]
 pub struct RouterState {
     services: BTreeMap<ServiceId, HttpIngressService>,
     /// The parsed labels of each of the services.
     routes: BTreeMap<ServiceId, ServiceRoutes>,
-    /// The node and its neighbours.
+    /// The configuration of this node and its peers.
     pub place: NodeConfig,
-    /// Answers to ACME servers.
+    /// Pending ACME challenges.
     pub challenges: Vec<Challenge>,
 }
 
 impl RouterState {
-    /// Takes a change. Returns the certificates, if they have changed.
+    /// Applies an update and returns the new certificates if they changed.
     pub fn follow(&mut self, update: Update) -> Option<Vec<String>> {
         let Update { afresh, services, gone, place, certificates, challenges } = update;
         if afresh {
@@ -53,74 +53,74 @@ impl RouterState {
         for (id, service) in &self.services {
             let routes = labels::read(service, &named);
             for warning in &routes.warnings {
-                tracing::warn!(service = service.name, warning, "a label has no effect");
+                tracing::warn!(service = service.name, warning, "invalid or unsupported routing label");
             }
             self.routes.insert(id.clone(), routes);
         }
     }
 
-    /// Whether there is nothing to do.
+    /// Returns whether there are no services.
     pub fn is_empty(&self) -> bool {
         self.services.is_empty()
     }
 }
 
-/// All routes.
+/// An immutable snapshot of all routes and services.
 #[derive(Debug, Default)]
 pub struct Table {
-    /// Those with a higher priority come first.
+    /// HTTP routes, in descending order of priority.
     routes: Vec<RouteEntry>,
-    /// The routes that need one of these hosts, by their places.
+    /// Indexes of the routes restricted to specific hostnames.
     by_host: HashMap<String, Vec<usize>>,
-    /// The other routes.
+    /// Indexes of the routes that are not restricted to specific hostnames.
     of_any: Vec<usize>,
     tcp: HashMap<String, Arc<TcpRouteEntry>>,
-    /// Those that are woken by a connection to one of these addresses.
+    /// Services that wake on demand, keyed by virtual IP.
     by_vip: HashMap<IpAddr, Arc<Service>>,
-    /// The same for ports of the routing mesh, each with the port of the containers.
+    /// Services that wake on demand and their container ports, keyed by routing mesh port.
     by_port: HashMap<u16, (Arc<Service>, u16)>,
-    /// All services, also those without a route.
+    /// All services, including those without routes.
     pub services: BTreeMap<ServiceId, Arc<Service>>,
-    /// Answers to ACME servers.
+    /// Pending ACME challenges.
     pub challenges: Vec<Challenge>,
-    /// The addresses of all their containers, and whether their service may sleep.
+    /// All container addresses, each mapped to whether its service can scale to zero.
     pub reached: HashMap<IpAddr, bool>,
-    /// Those on this node. Only these are reached for other nodes.
+    /// Addresses of local containers, which are the only permitted relay targets.
     pub local: HashSet<IpAddr>,
-    /// The routers of nodes that have died.
+    /// Relay addresses of nodes that are down.
     pub dead: HashSet<IpAddr>,
 }
 
-/// Requests that one or more services want.
+/// A route and the services that share it.
 #[derive(Debug)]
 pub struct RouteEntry {
     route: Route,
-    /// The services that want them.
+    /// The services that the route's traffic is split between.
     pub shares: Vec<WeightedService>,
 }
 
-/// One service that wants these requests.
+/// One service's share of a route.
 #[derive(Debug)]
 pub struct WeightedService {
-    /// The service.
+    /// The backend service.
     pub service: Arc<Service>,
-    /// How its tasks are reached.
+    /// The forwarding settings, including the weight.
     pub target: Target,
-    /// What happens on the way.
+    /// The middleware to apply, in order.
     pub middlewares: Vec<Arc<Middleware>>,
 }
 
-/// TCP connections that a service wants.
+/// A TCP route and its service.
 #[derive(Debug)]
 pub struct TcpRouteEntry {
-    /// The service.
+    /// The backend service.
     pub service: Arc<Service>,
-    /// The route.
+    /// The server names and forwarding settings.
     pub route: TcpRoute,
 }
 
 impl Table {
-    /// Makes the table. What the one before has counted goes on.
+    /// Builds the table, carrying over counters from `before`.
     pub fn new(known: &RouterState, before: &Self) -> Self {
         let mut table = Self { challenges: known.challenges.clone(), ..Self::default() };
         let mut routes: Vec<(Route, Arc<Service>)> = Vec::new();
@@ -146,7 +146,7 @@ impl Table {
             }
             table.services.insert(wanted.id.clone(), service);
         }
-        // Equal priorities are ordered by name, so that all nodes do the same.
+        // Break ties by name, so that all nodes use the same order.
         routes.sort_by(|(a, _), (b, _)| b.priority.cmp(&a.priority).then_with(|| a.name.cmp(&b.name)));
         let mut same: HashMap<String, usize> = HashMap::new();
         for (route, service) in routes {
@@ -158,7 +158,7 @@ impl Table {
             };
             let place = *same.entry(key).or_insert(table.routes.len());
             match table.routes.get_mut(place) {
-                // Others go on when the labels of one have a mistake.
+                // Invalid labels on one service do not disable a route that others share.
                 Some(_) if route.closed.is_some() => {}
                 Some(wanted) if wanted.route.closed.is_some() => {
                     *wanted = RouteEntry { route, shares: vec![share] }
@@ -183,7 +183,7 @@ impl Table {
         self.routes.push(wanted);
     }
 
-    /// The services that want a request which came through a door.
+    /// Returns the highest-priority route that matches a request on `entry_point`.
     pub fn find(&self, asked: &MatchInput<'_>, entry_point: EntryPoint) -> Option<&RouteEntry> {
         let takes = |place: &&usize| {
             let route = &self.routes[**place].route;
@@ -200,35 +200,36 @@ impl Table {
         of_any.or(of_host).map(|place| &self.routes[*place])
     }
 
-    /// The service that wants TLS connections with this name.
+    /// Returns the TCP route for a TLS server name, falling back to the `*` route.
     pub fn tcp(&self, name: Option<&str>) -> Option<&Arc<TcpRouteEntry>> {
         name.and_then(|name| self.tcp.get(name)).or_else(|| self.tcp.get("*"))
     }
 
-    /// The service to which a connection shall go that the firewall has led here, and the port of its containers.
+    /// Returns the service and container port for a redirected connection's original destination.
     pub fn woken(&self, wanted: SocketAddr) -> Option<(Arc<Service>, u16)> {
         let by_vip = self.by_vip.get(&wanted.ip()).map(|service| (Arc::clone(service), wanted.port()));
         by_vip.or_else(|| self.by_port.get(&wanted.port()).cloned())
     }
 
-    /// Whether names of TLS connections must be looked at before HTTP begins.
+    /// Returns whether there are TCP routes, which require inspecting SNI before serving HTTPS.
     pub fn has_tcp(&self) -> bool {
         !self.tcp.is_empty()
     }
 }
 
 impl RouteEntry {
-    /// Why nobody gets an answer.
+    /// Returns the reason the route is disabled, if it is.
     pub fn closed(&self) -> Option<&str> {
         self.route.closed.as_deref()
     }
 
-    /// Whether clients without TLS are sent to the secure door, once there is a certificate for the host.
+    /// Returns whether HTTP requests are redirected to HTTPS once the host has a certificate.
     pub fn prefers_tls(&self) -> bool {
         self.route.entry_points == EntryPoints::Best
     }
 
-    /// Chooses one of the services by their weights. One without tasks is left out, unless all are. `draw` is random.
+    /// Selects a service by sticky cookie, or else by weight using the random value `draw`. Services with no
+    /// tasks are skipped unless none has any.
     pub fn share(&self, seat: Option<&str>, draw: u64) -> Option<&WeightedService> {
         if let [only] = self.shares.as_slice() {
             return Some(only);

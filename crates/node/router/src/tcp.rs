@@ -1,7 +1,7 @@
-//! TCP connections that go to a task as they are: those that a route names, and those that wake a service.
+//! Relays raw TCP connections to tasks, for TCP routes and for waking services.
 //!
-//! While a service has no task, the firewall leads connections to its addresses and ports here. The kernel knows where the
-//! client wanted to go.
+//! While a service is scaled to zero, the firewall redirects connections for its virtual IPs and ports here.
+//! The original destination is read from the kernel.
 
 use crate::backend::{InFlightGuard, Service, Target, WaitingGuard};
 use crate::dial::{self, BUFFER_SIZE};
@@ -15,12 +15,12 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy_bidirectional_with_sizes};
 use tokio::net::TcpStream;
 
-/// How long a connection waits for a task that takes it.
+/// Maximum time that a connection waits for a task to accept it.
 const TASK_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The first and the longest pause until the tasks are tried again.
+/// Initial and maximum backoff between rounds of connection attempts.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
 
-/// Passes a connection on to a task. Waits if there is none, or if none listens yet.
+/// Relays a connection to a task, waiting until one exists and is listening.
 pub async fn pass<S: AsyncRead + AsyncWrite + Unpin>(
     worker: &Worker,
     stream: &mut S,
@@ -31,7 +31,7 @@ pub async fn pass<S: AsyncRead + AsyncWrite + Unpin>(
     copy_bidirectional_with_sizes(stream, &mut container, BUFFER_SIZE, BUFFER_SIZE).await.map(drop)
 }
 
-/// Connects to a task, and counts the connection.
+/// Connects to a task and counts the connection as in flight.
 async fn connect(
     worker: &Worker,
     service: &Arc<Service>,
@@ -39,7 +39,7 @@ async fn connect(
 ) -> io::Result<(TcpStream, InFlightGuard)> {
     let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
     let (begun, mut pause) = (Instant::now(), BACKOFF_RANGE.0);
-    // Counts until a task takes the connection. So the service is not put to sleep meanwhile.
+    // Count the connection as waiting until a task accepts it, so that the service is not scaled to zero.
     let _waiting = WaitingGuard::new(&service.counts);
     let (mut service, mut tried) = (Arc::clone(service), Vec::new());
     loop {
@@ -66,21 +66,22 @@ async fn connect(
     }
 }
 
-/// Serves a connection to a service that had no task when it came.
+/// Serves a connection that arrived while its service had no tasks.
 pub async fn wake(worker: &Worker, mut stream: TcpStream, client: SocketAddr) -> io::Result<()> {
     let wanted = original(&stream)?;
-    // Somebody may have found the port by himself.
+    // Ignore direct connections to the wake port.
     let Some((service, port)) = worker.shared.table().woken(wanted) else { return Ok(()) };
     let target = Target { port: Some(port), ..Target::default() };
     let (mut container, _counted) = connect(worker, &service, &target).await?;
     if service.is_function {
-        // Otherwise it would take the client's headers for the router's own.
+        // Without a PROXY header, the function would trust the client's headers as if the reverse proxy had
+        // set them.
         container.write_all(&proxy_protocol::encode(client, wanted)).await?;
     }
     copy_bidirectional_with_sizes(&mut stream, &mut container, BUFFER_SIZE, BUFFER_SIZE).await.map(drop)
 }
 
-/// Where the client wanted to go before the firewall led it here.
+/// Returns a connection's destination before the firewall redirected it (`SO_ORIGINAL_DST`).
 fn original(stream: &TcpStream) -> io::Result<SocketAddr> {
     match stream.local_addr()?.ip().to_canonical().is_ipv4() {
         true => Ok(sockopt::ip_original_dst(stream)?.into()),

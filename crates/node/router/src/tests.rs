@@ -1,4 +1,4 @@
-//! The router between real clients and servers, on loopback addresses.
+//! End-to-end tests of the reverse proxy with real clients and servers on loopback addresses.
 
 mod middleware;
 
@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// A router with both doors open.
+/// A reverse proxy that listens for both HTTP and HTTPS.
 struct Router {
     shared: Arc<Shared>,
     workers: Workers,
@@ -44,13 +44,13 @@ impl Router {
         self.shared.follow(Update { services, ..Update::default() });
     }
 
-    /// Sends a request on a new connection. Returns the whole answer.
+    /// Sends a request on a new connection and returns the raw response.
     fn ask(&self, request: &str) -> String {
         let mut client = TcpStream::connect(self.plain).expect("it accepts");
         client.set_read_timeout(Some(Duration::from_secs(20))).expect("a limit");
         client.write_all(request.as_bytes()).expect("it takes the request");
         let mut answer = String::new();
-        // A router that resets the connection has answered what is there.
+        // If the proxy resets the connection, use the data received so far.
         let _ = client.read_to_string(&mut answer);
         answer
     }
@@ -74,7 +74,7 @@ impl Router {
     }
 }
 
-/// A server that tells who it is, and what it was asked.
+/// A backend that responds with its name and the request it received.
 struct Server {
     address: SocketAddr,
     stop: Arc<AtomicBool>,
@@ -104,16 +104,16 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::SeqCst);
-        // This wakes it.
+        // Unblock the accept loop.
         drop(TcpStream::connect(self.address));
         drop(self.thread.take().map(JoinHandle::join));
     }
 }
 
-/// An answer that no buffer should hold.
+/// Size of a response that is too large to buffer.
 const BIG: usize = 256 << 20;
 const PIECE: usize = 64 << 10;
-/// How much of it was taken from the servers.
+/// Number of bytes of the large response that the backends have written.
 static SENT: AtomicUsize = AtomicUsize::new(0);
 
 fn talk(stream: TcpStream, name: &str) -> std::io::Result<()> {
@@ -175,7 +175,7 @@ fn id<T>(parse: fn(&str) -> Result<T, gantry_model::id::InvalidId>, text: &str) 
     parse(text).unwrap_or_else(|_| panic!("{text} is no id"))
 }
 
-/// A service with a host name and tasks at these addresses.
+/// Builds a service with a hostname and tasks at the given addresses.
 fn service(name: &str, port: u16, tasks: &[(&str, IpAddr)]) -> HttpIngressService {
     let task = |(node, ip): &(&str, IpAddr)| {
         let number = ip.to_string().replace('.', "x");
@@ -211,7 +211,7 @@ fn requests_reach_the_service_whose_host_they_name() {
     assert!(router.ask("GET / HTTP/1.1\r\nConnection: close\r\n\r\n").starts_with("HTTP/1.1 400"));
     let form = "POST / HTTP/1.1\r\nHost: web.example\r\nContent-Length: 4\r\nConnection: close\r\n\r\na=12";
     assert!(router.ask(form).ends_with("a=12"));
-    // Requests of one client after another share a connection.
+    // Sequential requests reuse one backend connection.
     let before = web.connections.load(Ordering::SeqCst);
     let mut client = TcpStream::connect(router.plain).expect("it accepts");
     let mut reader = BufReader::new(client.try_clone().expect("a copy"));
@@ -234,7 +234,7 @@ fn requests_reach_the_service_whose_host_they_name() {
     assert_eq!(router.workers.sockets().len(), 2);
 }
 
-/// A service on this node, whose id is empty in these tests.
+/// Builds a service on the local node, whose ID is empty in these tests.
 fn here(name: &str, port: u16, tasks: &[IpAddr]) -> HttpIngressService {
     let tasks: Vec<(&str, IpAddr)> = tasks.iter().map(|ip| ("n1", *ip)).collect();
     let mut service = service(name, port, &tasks);
@@ -268,7 +268,7 @@ fn no_request_is_lost_while_tasks_are_replaced() {
             let ip = if round % 2 == 0 { TWO } else { ONE };
             let new = Server::start(&format!("{ip}:{port}"), "next");
             router.follow(vec![here("web", port, &[ip])]);
-            // The old one stops accepting at once, and finishes its open requests.
+            // The old server stops accepting immediately and finishes its open requests.
             drop(std::mem::replace(&mut serving, new));
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -283,7 +283,7 @@ fn a_task_that_does_not_answer_is_passed_over_and_a_service_without_tasks_is_awa
     let router = Router::start();
     let server = Server::start("127.0.0.11:0", "I live");
     let port = server.address.port();
-    // Nobody listens at the second address.
+    // Nothing is listening on the second address.
     router.follow(vec![here("web", port, &[ONE, TWO])]);
     for _ in 0..10 {
         assert!(router.get("web.example", "/").contains("I live"));
@@ -390,7 +390,7 @@ fn a_client_that_does_not_read_fills_no_memory() {
     let server = Server::start("127.0.0.11:0", "big");
     router.follow(vec![here("web", server.address.port(), &[ONE])]);
     let mut client = TcpStream::connect(router.plain).expect("it accepts");
-    // The second request waits behind the first answer.
+    // The second request is pipelined behind the first.
     client
         .write_all("GET /big HTTP/1.1\r\nHost: web.example\r\n\r\n".repeat(2).as_bytes())
         .expect("it is sent");
@@ -399,7 +399,7 @@ fn a_client_that_does_not_read_fills_no_memory() {
         before = SENT.load(Ordering::SeqCst);
         std::thread::sleep(Duration::from_millis(300));
     }
-    // The kernel's buffers of four sockets hold some megabytes.
+    // The kernel buffers of the four sockets hold a few megabytes.
     assert!(before < BIG / 4, "{before} bytes are somewhere");
 }
 
@@ -410,7 +410,7 @@ fn what_follows_a_request_does_not_hold_its_answer_back() {
     router.follow(vec![here("web", server.address.port(), &[ONE])]);
     let request = "GET / HTTP/1.1\r\nHost: web.example\r\nConnection: close\r\n\r\n\r\n";
     assert!(router.ask(request).contains("I am web"));
-    // HTTP/2 within HTTP/1.1 would go past all rules.
+    // An h2c upgrade would bypass all routing rules.
     let upgrade = "GET / HTTP/1.1\r\nHost: web.example\r\nConnection: close, Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABk\r\n\r\n";
     let answer = router.ask(upgrade);
     assert!(answer.starts_with("HTTP/1.1 200") && !answer.to_lowercase().contains("h2c"), "{answer}");
@@ -475,7 +475,7 @@ fn a_request_on_its_way_to_a_dead_node_goes_elsewhere_when_the_managers_know_it(
         let client = scope.spawn(|| router.get("web.example", "/"));
         let (mut silent, _) = relay.accept().expect("a connection");
         silent.write_all(&[0]).expect("it is accepted");
-        // The greeting, and the beginning of the request.
+        // Read the relay header and the start of the request.
         silent.read_exact(&mut [0; 30]).expect("the request");
         router.follow(vec![HttpIngressService { dead: [far].into(), ..here("web", port, &[ONE]) }]);
         assert!(client.join().expect("an answer").contains("I live"));
@@ -498,7 +498,7 @@ fn containers_of_other_nodes_are_reached_through_their_routers() {
     here.shared.follow(update(place("n1", &[("n2", [127, 0, 0, 21])])));
     there.shared.follow(update(place("n2", &[])));
     assert!(here.get("web.example", "/").contains("I am far"));
-    // Only containers with a host name are reached this way.
+    // The relay only connects to containers of ingress services.
     there.shared.follow(Update { gone: vec![wanted.id.clone()], ..Update::default() });
     let mut stranger = TcpStream::connect(("127.0.0.21", RELAY_PORT)).expect("it accepts");
     let ip = match ONE {
@@ -533,7 +533,7 @@ fn tls_ends_here_or_at_the_container() {
         certificates: Some(vec![format!("{}{}", certificate.pem(), key.serialize_pem())]),
         ..Update::default()
     });
-    // Once there is a certificate, clients are sent to the secure door.
+    // Once there is a certificate, clients are redirected to HTTPS.
     let answer = router.get("web.example", "/x");
     assert!(
         answer.starts_with("HTTP/1.1 308") && answer.contains("location: https://web.example/x"),
@@ -560,7 +560,7 @@ fn tls_ends_here_or_at_the_container() {
         answer.contains("I am web") && answer.to_lowercase().contains("x-forwarded-proto: https"),
         "{answer}"
     );
-    // With a route for TCP, greetings are looked at first, and HTTP works as before.
+    // A TCP route enables SNI inspection, which must not break HTTPS.
     router.follow(vec![raw]);
     assert!(ask().contains("I am web"));
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -574,7 +574,7 @@ fn tls_ends_here_or_at_the_container() {
     let before = server.connections.load(Ordering::SeqCst);
     let mut stream = TcpStream::connect(router.secure).expect("it accepts");
     stream.write_all(&greeting).expect("it is sent");
-    // If TLS ended at the router, the server would see no connection before the client's next message.
+    // If the proxy terminated TLS, the server would see no connection until the client's next message.
     let begun = Instant::now();
     while server.connections.load(Ordering::SeqCst) == before {
         assert!(begun.elapsed() < Duration::from_secs(10), "the container gets the greeting");

@@ -1,4 +1,4 @@
-//! The certificates with which the router answers.
+//! TLS certificates and server configuration.
 
 use crate::protocol::Challenge;
 use gantry_model::error::chain;
@@ -15,93 +15,100 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Error};
 
-/// The protocol with which ACME servers look whether a host is answered for here (RFC 8737).
+/// The ALPN protocol for ACME TLS-ALPN-01 challenges (RFC 8737).
 const ACME_ALPN: &[u8] = b"acme-tls/1";
 
-/// Why a PEM bundle with a certificate chain and a private key can't be used.
+/// An error in a PEM bundle that should contain a certificate chain and a private key.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// It is not UTF-8.
-    #[error("it is not in PEM form")]
+    /// The bundle is not valid UTF-8.
+    #[error("the data is not in PEM format")]
     NotText,
     /// A PEM section is malformed.
-    #[error("read the certificate")]
+    #[error("failed to parse the PEM data")]
     Pem(#[source] pem::Error),
     /// The leaf certificate is malformed.
-    #[error("read the certificate")]
+    #[error("failed to parse the certificate")]
     Der(#[source] x509_parser::nom::Err<X509Error>),
-    /// It contains no certificate.
-    #[error("there is none")]
+    /// The bundle contains no certificate.
+    #[error("no certificate found")]
     NoCertificate,
     /// The subject alternative names are malformed.
-    #[error("read its hosts")]
+    #[error("failed to parse the subject alternative names")]
     Hosts(#[source] X509Error),
     /// No subject alternative name is a DNS name.
-    #[error("it names no host")]
+    #[error("the certificate has no DNS subject alternative names")]
     NoHost,
-    /// It contains no private key.
-    #[error("it has no private key")]
+    /// The bundle contains no private key.
+    #[error("no private key found")]
     NoKey,
     /// The type of the key is not supported.
-    #[error("use its key")]
+    #[error("unsupported private key")]
     Key(#[source] rustls::Error),
     /// The key does not match the certificate for these hosts.
-    #[error("certificate and key of {} do not belong together", .0.join(", "))]
+    #[error("the private key does not match the certificate for {}", .0.join(", "))]
     KeyMismatch(Vec<String>),
 }
 
-/// All certificates.
+/// The certificate store, which selects certificates by server name.
 #[derive(Debug, Default)]
 pub struct Certificates {
     by_name: RwLock<HashMap<String, Arc<CertifiedKey>>>,
-    /// The proofs for ACME servers, by host.
+    /// TLS-ALPN-01 challenge certificates, keyed by hostname.
     challenges: RwLock<HashMap<String, Arc<CertifiedKey>>>,
-    /// For hosts without a certificate. Browsers warn of it.
+    /// The self-signed fallback for hosts without a certificate. It triggers browser warnings.
     own: Option<Arc<CertifiedKey>>,
 }
 
 impl Certificates {
-    /// None but the router's own.
+    /// Creates a store with only the self-signed fallback certificate.
     pub fn new() -> Self {
         let own = self_signed("gantry.invalid", Vec::new());
-        let own = own.map_err(|error| tracing::error!(%error, "make a certificate of our own")).ok();
+        let own =
+            own.map_err(|error| tracing::error!(%error, "failed to generate a self-signed certificate")).ok();
         Self { own, ..Self::default() }
     }
 
-    /// Replaces the certificates. One that can't be used is left out.
+    /// Replaces all certificates. Invalid ones are logged and skipped.
     pub fn follow(&self, pems: &[String]) {
         let mut found: HashMap<String, (i64, Arc<CertifiedKey>)> = HashMap::new();
         for pem in pems {
             match read(pem) {
                 Ok((names, until, key)) => {
                     for name in names {
-                        // The one that ends last is the newest.
+                        // Prefer the certificate that expires last.
                         let known = found.get(&name).is_some_and(|(other, _)| *other >= until);
                         if !known {
                             found.insert(name, (until, Arc::clone(&key)));
                         }
                     }
                 }
-                Err(error) => tracing::warn!(error = chain(&error), "a certificate can't be used"),
+                Err(error) => tracing::warn!(error = chain(&error), "ignoring an invalid certificate"),
             }
         }
         let found = found.into_iter().map(|(name, (_, key))| (name, key)).collect();
         *self.by_name.write() = found;
     }
 
-    /// Replaces the proofs.
+    /// Replaces the ACME challenge certificates.
     pub fn set_challenges(&self, challenges: &[Challenge]) {
         let proof = |challenge: &Challenge| {
             let hash = digest(&SHA256, challenge.answer.as_bytes());
             let extension = CustomExtension::new_acme_identifier(hash.as_ref());
             let key = self_signed(&challenge.host, vec![extension]);
-            Some((challenge.host.clone(), key.map_err(|error| tracing::warn!(%error, "make a proof")).ok()?))
+            Some((
+                challenge.host.clone(),
+                key.map_err(
+                    |error| tracing::warn!(%error, "failed to generate an ACME challenge certificate"),
+                )
+                .ok()?,
+            ))
         };
         let proofs = challenges.iter().filter_map(proof).collect();
         *self.challenges.write() = proofs;
     }
 
-    /// Whether there is a certificate for a host.
+    /// Returns whether an exact or wildcard certificate exists for `host`.
     pub fn covers(&self, host: &str) -> bool {
         self.find(host).is_some()
     }
@@ -124,7 +131,7 @@ impl ResolvesServerCert for Certificates {
     }
 }
 
-/// The settings of the secure door.
+/// Builds the TLS configuration for the HTTPS entry point.
 pub fn config(certificates: Arc<Certificates>) -> Result<ServerConfig, rustls::Error> {
     let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()));
     let builder = builder.with_safe_default_protocol_versions()?;
@@ -133,13 +140,18 @@ pub fn config(certificates: Arc<Certificates>) -> Result<ServerConfig, rustls::E
     Ok(config)
 }
 
-/// Says why a certificate with its chain and key, in PEM form, could not be used.
+/// Validates a PEM bundle that contains a certificate chain and its private key.
+///
+/// # Errors
+///
+/// Fails if the bundle is malformed, the certificate is missing or has no DNS names, or the key is missing,
+/// unsupported or does not match.
 pub fn check(pem: &[u8]) -> Result<(), CertificateError> {
     let pem = std::str::from_utf8(pem).map_err(|_| CertificateError::NotText)?;
     read(pem).map(drop)
 }
 
-/// Reads a certificate with its chain and its key. Returns its hosts, the end of its time, and both.
+/// Parses a PEM bundle into its DNS names, expiry as a Unix timestamp, and certified key.
 fn read(pem: &str) -> Result<(Vec<String>, i64, Arc<CertifiedKey>), CertificateError> {
     let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(pem.as_bytes())
         .collect::<Result<_, _>>()
@@ -188,7 +200,7 @@ mod tests {
         format!("{}{}", certificate.pem(), key.serialize_pem())
     }
 
-    /// A client that takes every certificate, and remembers it.
+    /// A verifier that accepts any certificate and records it.
     #[derive(Debug, Default)]
     struct RecordingVerifier(parking_lot::Mutex<Vec<u8>>);
 
@@ -228,7 +240,7 @@ mod tests {
         }
     }
 
-    /// The certificate that a client gets who speaks this protocol.
+    /// Returns the certificate served for `host` and the given ALPN protocol.
     fn shown(certificates: &Arc<Certificates>, host: &str, protocol: &[u8]) -> Vec<u8> {
         let seen = Arc::new(RecordingVerifier::default());
         let client = rustls::ClientConfig::builder_with_provider(Arc::new(default_provider()));
@@ -265,7 +277,7 @@ mod tests {
         let challenge =
             |host: &str| Challenge { host: host.into(), token: "t".into(), answer: "t.key".into() };
         certificates.set_challenges(&[challenge("a.example")]);
-        // RFC 8737, 3: the extension 1.3.6.1.5.5.7.1.31 has the digest of the answer.
+        // Extension 1.3.6.1.5.5.7.1.31 holds the digest of the key authorization (RFC 8737, section 3).
         let proof = shown(&certificates, "a.example", ACME_ALPN);
         let hash = digest(&SHA256, b"t.key");
         assert!(proof.windows(32).any(|part| part == hash.as_ref()), "{proof:?}");

@@ -1,5 +1,5 @@
-//! Workers: one thread for each processor. Each accepts connections and answers their requests alone, with its own
-//! connections to containers, so that threads rarely wait for each other.
+//! Worker state. There is one worker thread per CPU, and each accepts and serves connections with its own
+//! backend pool to minimize contention.
 
 use crate::backend::Service;
 use crate::connection_limit::ConnectionLimiter;
@@ -22,26 +22,26 @@ use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-/// How long a question for requests that wait is held.
+/// Maximum duration of a long poll for waiting requests.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What all workers share.
+/// State shared by all workers.
 #[derive(Debug)]
 pub struct Shared {
     known: Mutex<RouterState>,
     table: RwLock<Arc<Table>>,
     changes: watch::Sender<u64>,
-    /// Certificates.
+    /// The TLS certificate store.
     pub certificates: Arc<Certificates>,
-    /// What clients have used of their limits.
+    /// Per-client rate limiting state.
     pub limits: RateLimiter,
     /// The access log.
     pub log: Log,
-    /// Cancelled when another process takes the new connections.
+    /// A token that is canceled when the process starts draining.
     pub leaving: CancellationToken,
-    /// The open connections.
+    /// The limiter that tracks open client connections.
     pub connection_limiter: Arc<ConnectionLimiter>,
-    /// Wakes whoever wants to know for which services requests wait.
+    /// A condition variable that wakes long polls when a request starts waiting.
     waits: (Mutex<()>, Condvar),
 }
 
@@ -57,7 +57,7 @@ impl Default for Shared {
             limits: RateLimiter::default(),
             log: Log::default(),
             leaving: CancellationToken::new(),
-            // Each request may need a connection to a container, too.
+            // Leave file descriptors for the backend connection that each request may need.
             connection_limiter: ConnectionLimiter::new(
                 usize::MAX,
                 usize::try_from(descriptors).unwrap_or(usize::MAX) / 8,
@@ -68,7 +68,7 @@ impl Default for Shared {
 }
 
 impl Shared {
-    /// The present table.
+    /// Returns the current routing table.
     pub fn table(&self) -> Arc<Table> {
         Arc::clone(&self.table.read())
     }
@@ -78,7 +78,7 @@ impl Shared {
         self.changes.subscribe()
     }
 
-    /// Follows the daemon. When this returns, no request goes to a task that is gone.
+    /// Applies an update from the daemon. Once this returns, no new request is routed to a removed task.
     pub fn follow(&self, update: Update) {
         let mut known = self.known.lock();
         let challenged = update.challenges.is_some();
@@ -94,18 +94,19 @@ impl Shared {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Whether no service wants requests.
+    /// Returns whether no service uses the proxy.
     pub fn is_idle(&self) -> bool {
         self.known.lock().is_empty()
     }
 
-    /// A request begins to wait.
+    /// Notifies long polls that a request has started waiting for a task.
     pub fn notify_waiting(&self) {
         let _locked = self.waits.0.lock();
         self.waits.1.notify_all();
     }
 
-    /// The services for which requests wait. Blocks until they are others than the known ones, for a second at most.
+    /// Returns the services with waiting requests. Blocks for up to a second until the set differs from
+    /// `known`.
     pub fn waiting(&self, known: &BTreeSet<ServiceId>) -> BTreeSet<ServiceId> {
         let begun = Instant::now();
         let mut lock = self.waits.0.lock();
@@ -121,7 +122,7 @@ impl Shared {
         }
     }
 
-    /// Waits until a service has tasks. `None`: it is gone.
+    /// Waits until a service has tasks. Returns `None` if the service is removed.
     pub async fn tasks_of(&self, id: &ServiceId) -> Option<Arc<Service>> {
         let mut changes = self.changes.subscribe();
         loop {
@@ -134,21 +135,21 @@ impl Shared {
     }
 }
 
-/// One thread's part.
+/// The state of one worker thread.
 #[derive(Debug)]
 pub struct Worker {
-    /// What all share.
+    /// State shared by all workers.
     pub shared: Arc<Shared>,
-    /// Its connections to containers.
+    /// This worker's backend connection pool.
     pub pool: Rc<Pool>,
-    /// Ends TLS.
+    /// The acceptor that terminates TLS.
     pub tls: TlsAcceptorHolder,
-    /// The desks of all workers, and the place of its own.
+    /// The loads of all workers, and this worker's index.
     worker_loads: (Arc<[WorkerLoad]>, usize),
     random: Cell<u64>,
 }
 
-/// Ends TLS. It has nothing to print.
+/// A wrapper that implements `Debug` for `TlsAcceptor`.
 pub struct TlsAcceptorHolder(pub TlsAcceptor);
 
 impl std::fmt::Debug for TlsAcceptorHolder {
@@ -158,22 +159,23 @@ impl std::fmt::Debug for TlsAcceptorHolder {
 }
 
 impl Worker {
-    /// Creates the state of the calling thread. `worker_loads` has the loads of all workers and the index of this one.
+    /// Creates the state of the calling thread. `worker_loads` has the loads of all workers and the index of
+    /// this one.
     pub fn new(shared: Arc<Shared>, tls: TlsAcceptor, worker_loads: (Arc<[WorkerLoad]>, usize)) -> Self {
         let mut seed = [0; 8];
-        // Without random numbers, the choices are only less even.
+        // Without a random seed, load balancing is merely less even.
         let _ = getrandom::fill(&mut seed);
         let random = Cell::new(u64::from_ne_bytes(seed) | 1);
         Self { pool: pool(), tls: TlsAcceptorHolder(tls), worker_loads, random, shared }
     }
 
-    /// Its own desk, and that of a worker with clearly fewer connections.
+    /// Returns this worker's load, and that of a significantly less loaded worker if there is one.
     pub fn worker_loads(&self) -> (&WorkerLoad, Option<&WorkerLoad>) {
         let (all, own) = &self.worker_loads;
         (&all[*own], all[*own].less_loaded(all))
     }
 
-    /// A random number, for choices that nobody must be able to predict for long (xorshift).
+    /// Returns a pseudorandom number for load balancing (xorshift, not cryptographically secure).
     pub fn draw(&self) -> u64 {
         let mut x = self.random.get();
         x ^= x << 13;
@@ -183,7 +185,8 @@ impl Worker {
         x
     }
 
-    /// Waits until a service has tasks. The managers learn at once that somebody waits.
+    /// Reports the waiting request to the managers, then waits until the service has tasks. Returns `None` on
+    /// timeout or if the service is removed.
     pub async fn wait(&self, service: &Service, timeout: Duration) -> Option<Arc<Service>> {
         self.shared.notify_waiting();
         tokio::time::timeout(timeout, self.shared.tasks_of(&service.id)).await.ok().flatten()

@@ -1,6 +1,7 @@
-//! Desks: which worker serves a new connection.
+//! Balances new connections across workers.
 //!
-//! The worker that is awake accepts all connections of a burst. They live long, so it would stay the only busy one.
+//! Whichever worker is awake accepts every connection in a burst. Connections are long-lived, so without
+//! rebalancing that worker would stay the only busy one.
 
 use crate::client::Client;
 use crate::connection_limit::ConnectionPermit;
@@ -9,27 +10,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::mpsc;
 
-/// A worker keeps what it accepts until it has so many more connections than another. Short ones thus rarely change threads.
+/// Difference in connection count at which a worker hands new connections to another. The margin means that
+/// short-lived connections rarely change threads.
 const REBALANCE_THRESHOLD: usize = 2;
 
-/// Where a worker gets connections from others.
+/// A worker's connection count, and its channel for receiving connections from other workers.
 #[derive(Debug)]
 pub struct WorkerLoad {
     open: Arc<AtomicUsize>,
     inbox: mpsc::UnboundedSender<(TcpStream, LoadGuard)>,
 }
 
-/// A connection counts for a worker as long as this lives.
+/// A guard that counts a connection toward a worker's load until it is dropped.
 #[derive(Debug)]
 pub struct LoadGuard {
-    /// Whose connection it is.
+    /// The connection's client.
     pub client: Client,
     open: Arc<AtomicUsize>,
     _permit: ConnectionPermit,
 }
 
 impl WorkerLoad {
-    /// A desk, and the connections that are handed to it.
+    /// Creates a load tracker and the receiver for connections handed to its worker.
     pub fn new() -> (WorkerLoad, mpsc::UnboundedReceiver<(TcpStream, LoadGuard)>) {
         let (inbox, handed) = mpsc::unbounded_channel();
         (WorkerLoad { open: Arc::default(), inbox }, handed)
@@ -39,22 +41,22 @@ impl WorkerLoad {
         self.open.load(Ordering::Relaxed)
     }
 
-    /// The desk that should get the next connection, if it is not this one.
+    /// Returns the worker that should take the next connection, or `None` to keep it here.
     pub fn less_loaded<'d>(&self, all: &'d [WorkerLoad]) -> Option<&'d WorkerLoad> {
         all.iter()
             .min_by_key(|worker_load| worker_load.load())
             .filter(|worker_load| worker_load.load() + REBALANCE_THRESHOLD <= self.load())
     }
 
-    /// Counts a connection here.
+    /// Adds a connection to this worker's load.
     pub fn track(&self, client: Client, guest: ConnectionPermit) -> LoadGuard {
         self.open.fetch_add(1, Ordering::Relaxed);
         LoadGuard { client, open: Arc::clone(&self.open), _permit: guest }
     }
 
-    /// Hands a connection to this desk's worker.
+    /// Hands a connection to this worker.
     pub fn hand(&self, stream: TcpStream, ticket: LoadGuard) {
-        // A worker ends only with the process.
+        // Sending cannot fail, because workers run until the process exits.
         let _ = self.inbox.send((stream, ticket));
     }
 }

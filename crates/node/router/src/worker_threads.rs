@@ -1,4 +1,4 @@
-//! The worker threads: starts one for each processor, passes listening sockets to them, and runs their event loops.
+//! Starts one worker thread per CPU, distributes listening sockets to them, and runs their event loops.
 
 use crate::connection;
 use crate::protocol::EntryPoint;
@@ -18,10 +18,10 @@ use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-/// How often connections that wait are looked through.
+/// Interval between sweeps for expired idle connections.
 const POOL_PRUNE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The workers, as the control connection sees them.
+/// A handle for controlling the worker threads.
 #[derive(Debug)]
 pub struct Workers {
     listeners: Vec<mpsc::UnboundedSender<(EntryPoint, Option<TcpListener>)>>,
@@ -29,7 +29,7 @@ pub struct Workers {
 }
 
 impl Workers {
-    /// Starts the threads.
+    /// Starts one worker thread per CPU.
     pub fn start(shared: &Arc<Shared>) -> io::Result<Self> {
         let count = std::thread::available_parallelism().map_or(1, usize::from);
         let tls = tls::config(Arc::clone(&shared.certificates)).map_err(io::Error::other)?;
@@ -56,18 +56,18 @@ impl Workers {
         Ok(Self { listeners, sockets: Mutex::default() })
     }
 
-    /// Gives a socket to all workers, in place of the one that the door had.
+    /// Distributes a listening socket to all workers, replacing the entry point's previous socket.
     pub fn listen(&self, entry_point: EntryPoint, socket: TcpListener) -> io::Result<()> {
         socket.set_nonblocking(true)?;
         for listener in &self.listeners {
-            // A worker ends only with the process.
+            // Sending cannot fail, because workers run until the process exits.
             let _ = listener.send((entry_point, Some(socket.try_clone()?)));
         }
         self.sockets.lock().insert(entry_point, socket);
         Ok(())
     }
 
-    /// Leaves the port of one door to others.
+    /// Closes an entry point's listener in all workers.
     pub fn shut(&self, entry_point: EntryPoint) {
         for listener in &self.listeners {
             let _ = listener.send((entry_point, None));
@@ -75,12 +75,12 @@ impl Workers {
         self.sockets.lock().remove(&entry_point);
     }
 
-    /// Leaves the ports to others.
+    /// Drops this handle's copies of the listening sockets, so that the ports can be released.
     pub fn close(&self) {
         self.sockets.lock().clear();
     }
 
-    /// The numbers of the sockets.
+    /// Returns the file descriptor numbers of the listening sockets.
     pub fn sockets(&self) -> BTreeMap<EntryPoint, i32> {
         use std::os::fd::AsRawFd;
         let sockets = self.sockets.lock();
@@ -115,15 +115,16 @@ async fn work(
                             old.cancel();
                         }
                     }
-                    Err(error) => tracing::error!(?entry_point, %error, "accept connections"),
+                    Err(error) => tracing::error!(?entry_point, %error, "failed to register a listening socket"),
                 }
             }
             Some((stream, ticket)) = handed.recv() => {
                 connection::begin(Rc::clone(&worker), tokio::net::TcpStream::from_std(stream), ticket);
             }
-            // Containers that are about to end must not hold connections on which requests could come.
+            // Close idle connections to stopping containers, so that no new requests reach them.
             _ = changes.changed() => worker.pool.prune(&worker.shared.table()),
-            // Two routers that leave would keep each other alive by the connections that wait.
+            // While draining, close all idle connections, or two draining proxies would keep each other
+            // alive.
             _ = tidy.tick() => match worker.shared.leaving.is_cancelled() {
                 true => worker.pool.prune(&Table::default()),
                 false => worker.pool.prune(&worker.shared.table()),

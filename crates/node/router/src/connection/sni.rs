@@ -1,4 +1,4 @@
-//! TLS connections that are told apart by the name in their greeting. Some go to a container as they are.
+//! Routes TLS connections by server name (SNI), with optional TLS passthrough.
 
 use super::serve_http;
 use crate::client::Client;
@@ -12,12 +12,11 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How long the greeting may take.
 const CLIENT_HELLO_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest greeting: the largest TLS record, twice.
+/// Maximum ClientHello size: twice the largest TLS record.
 const MAX_CLIENT_HELLO_LEN: usize = 32 << 10;
 
-/// Serves a connection as its name says.
+/// Serves a connection through the TCP route that matches its server name, or else as HTTPS.
 pub async fn serve(worker: Rc<Worker>, mut stream: TcpStream, client: Client) -> io::Result<()> {
     let (greeting, name) = timeout(CLIENT_HELLO_TIMEOUT, read_client_hello(&mut stream)).await??;
     let table = worker.shared.table();
@@ -36,7 +35,7 @@ pub async fn serve(worker: Rc<Worker>, mut stream: TcpStream, client: Client) ->
     serve_http(worker, TokioIo::new(stream), client, is_http2).await
 }
 
-/// Reads until the greeting is complete. Returns its bytes and the name in it.
+/// Reads a complete ClientHello and returns its bytes and server name.
 async fn read_client_hello(stream: &mut TcpStream) -> io::Result<(Vec<u8>, Option<String>)> {
     let mut bytes = Vec::with_capacity(1024);
     let mut acceptor = rustls::server::Acceptor::default();

@@ -1,68 +1,69 @@
-//! The errors in the routing labels of a service.
+//! Errors in a service's routing labels.
 
 use crate::auth::UsersError;
 use crate::forward_auth::AddressError;
 use crate::rate::InvalidLimit;
 use crate::rule::RuleError;
 
-/// Why a label, a route or a middleware is invalid. It is reported as a warning of the service.
+/// An invalid label, route or middleware, reported as a service warning.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LabelError {
-    #[error("{value:?} is no {expected}")]
+    #[error("{value:?} is not a valid {expected}")]
     Value { value: String, expected: &'static str },
-    #[error("{option} {value:?} is no {expected}")]
+    #[error("{option} {value:?} is not a valid {expected}")]
     OptionValue { option: String, value: String, expected: &'static str },
-    #[error("headers.{0} is no value of a header")]
+    #[error("headers.{0} is not a valid header value")]
     HeaderValue(String),
-    #[error("{0:?} is neither http nor h2c")]
+    #[error("invalid scheme {0:?}: expected http or h2c")]
     Scheme(String),
-    #[error("{0:?} is neither true nor the name of a cookie")]
+    #[error("invalid value {0:?}: expected true or a cookie name")]
     Sticky(String),
-    #[error("{0:?} is none of auto, only, off, both")]
+    #[error("invalid TLS mode {0:?}: expected auto, only, off or both")]
     TlsMode(String),
     #[error("{0} is not supported")]
     Unsupported(String),
     #[error("{kind}.{option} is not supported")]
     UnsupportedOption { kind: String, option: String },
-    #[error("{kind} needs {option}")]
+    #[error("{kind} requires {option}")]
     MissingOption { kind: String, option: String },
-    #[error("entry point {0} is not known: there are web (port 80) and websecure (port 443)")]
+    #[error("unknown entry point {0}: expected web (port 80) or websecure (port 443)")]
     UnknownEntryPoint(String),
     #[error("rule {text}")]
     Rule { text: String, source: RuleError },
 
     #[error("middleware {name}")]
     Middleware { name: String, source: Box<LabelError> },
-    #[error("middleware {0} is defined by no service")]
+    #[error("middleware {0} is not defined by any service")]
     UndefinedMiddleware(String),
     #[error("{first} and {second} define middleware {name} differently")]
     ConflictingMiddleware { name: String, first: String, second: String },
-    #[error("the chains of middleware {name} have no end, or more than {limit} links")]
+    #[error("middleware chain {name} is cyclic or has more than {limit} entries")]
     ChainTooLong { name: String, limit: usize },
 
-    #[error("service {0} is defined by no service")]
+    #[error("service {0} is not defined in the labels")]
     UndefinedService(String),
-    #[error("it does not say which of the services it leads to")]
+    #[error("multiple services are defined, but the router does not specify one")]
     AmbiguousService,
     #[error("{option} of service {service} is not supported")]
     UnsupportedServiceOption { service: String, option: String },
     #[error(
-        "{option} of service {service} is not supported: give each service the same rule and a loadbalancer.server.weight"
+        "{option} of service {service} is not supported: give each service the same rule and a \
+         loadbalancer.server.weight"
     )]
     WeightedService { service: String, option: String },
-    #[error("containers can't be asked by {0}: use http or h2c")]
+    #[error("unsupported backend scheme {0}: use http or h2c")]
     ServerScheme(String),
 
-    #[error("it has no rule")]
+    #[error("no rule is defined")]
     NoTcpRule,
     #[error("only HostSNI(`…`) is supported, not {0}")]
     TcpRule(String),
-    #[error("without TLS there is no name to tell connections apart: publish the port")]
+    #[error("TCP routes require TLS to match on the server name: publish the port instead")]
     TcpWithoutTls,
     #[error("the label traefik.tcp.services.{0}.loadbalancer.server.port is missing")]
     NoTcpPort(String),
 
-    /// A regular expression or a subnet outside a rule.
+    /// An invalid regular expression or subnet outside a rule.
     #[error(transparent)]
     Matcher(#[from] RuleError),
     #[error(transparent)]

@@ -1,25 +1,26 @@
-//! Links: what the labels of one service have to do with other services, and with the host. Rights are asked for these.
+//! Extracts the references from a service's labels to other services and external hosts, for permission
+//! checks.
 
 use super::tree::Tree;
 use crate::forward_auth::AuthTarget;
 use gantry_model::http_ingress::HttpIngressService;
 use std::collections::BTreeSet;
 
-/// The links of a service.
+/// The cross-service references in a service's labels.
 #[derive(Debug, Default)]
 pub struct Links {
-    /// Names of the middlewares that it defines. All services can use them.
+    /// Names of the middleware that the service defines, which any service can use.
     pub defined: BTreeSet<String>,
-    /// Names of those that it uses.
+    /// Names of the middleware that the service uses.
     pub used: BTreeSet<String>,
-    /// Names of the services that its `forwardauth` may mean.
+    /// Names of the services that a `forwardauth` address may resolve to.
     pub asked: BTreeSet<String>,
-    /// Addresses of `forwardauth` that routers call from their hosts.
+    /// `forwardauth` addresses that the reverse proxy contacts directly from the node.
     pub called: BTreeSet<String>,
 }
 
 impl Links {
-    /// Reads them, also of labels that have a mistake.
+    /// Extracts a service's references, even from labels that contain errors.
     pub fn from_service(service: &HttpIngressService) -> Self {
         let (labels, mut links) = (Tree::from_labels(&service.labels, "traefik"), Self::default());
         for (_, router) in labels.at("http.routers").branches() {

@@ -1,4 +1,4 @@
-//! Traefik's middlewares as steps.
+//! Parses Traefik middleware labels.
 
 use super::error::LabelError;
 use super::tree::Tree;
@@ -12,7 +12,8 @@ use http::{HeaderName, HeaderValue};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What can be said about each kind. Anything else may be there to protect something.
+/// The supported options for each middleware type. Other options are rejected, because they may be
+/// security-relevant.
 const KNOWN_OPTIONS: &[(&str, &[&str])] = &[
     ("redirectscheme", &["scheme", "port", "permanent"]),
     ("redirectregex", &["regex", "replacement", "permanent"]),
@@ -34,7 +35,7 @@ const KNOWN_OPTIONS: &[(&str, &[&str])] = &[
     ("inflightreq", &["amount"]),
 ];
 
-/// What [`shared`] reads.
+/// The `headers` options handled by [`shared`].
 const SHARED_OPTIONS: [&str; 10] = [
     "accesscontrolallowmethods",
     "accesscontrolallowheaders",
@@ -48,7 +49,7 @@ const SHARED_OPTIONS: [&str; 10] = [
     "ssltemporaryredirect",
 ];
 
-/// Reads what the labels say about one name. Each kind becomes a step. `service` has the labels.
+/// Parses the middleware `name` from the labels of `service`, yielding one entry per middleware type.
 pub fn read(name: &str, tree: &Tree, service: &str) -> Result<Vec<Arc<Middleware>>, LabelError> {
     tree.branches()
         .map(|(kind, tree)| parse_middleware(name, kind, tree, service).map(Arc::new))
@@ -108,19 +109,19 @@ fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Resul
             users.is_hidden = tree.flag("removeheader");
             let header = tree
                 .text("headerfield")
-                .map(|name| name.parse().map_err(|_| LabelError::value(name, "name of a header")));
+                .map(|name| name.parse().map_err(|_| LabelError::value(name, "header name")));
             users.header = header.transpose()?;
             Middleware::Login(users)
         }
         "forwardauth" => {
             let names = |key: &str| -> Result<Vec<HeaderName>, LabelError> {
-                let name = |text: &str| text.parse().map_err(|_| LabelError::value(text, "name of a header"));
+                let name = |text: &str| text.parse().map_err(|_| LabelError::value(text, "header name"));
                 tree.list(key).into_iter().map(name).collect()
             };
             let mut forward_auth = ForwardAuth::at(needed("address")?, service)?;
             (forward_auth.request_headers, forward_auth.response_headers) =
                 (names("authrequestheaders")?, names("authresponseheaders")?);
-            // Names of headers are compared without case.
+            // Header names are case-insensitive.
             let pattern =
                 tree.text("authresponseheadersregex").map(|text| rule::pattern(&format!("(?i){text}")));
             forward_auth.response_headers_regex = pattern.transpose()?;
@@ -139,37 +140,41 @@ fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Resul
             let period = tree.text("period").map_or(Ok(Duration::from_secs(1)), period)?;
             let average: f64 = number("average", 0.0)?;
             if average == 0.0 {
-                return Ok(Middleware::Nothing("ratelimit without average limits nothing".to_owned()));
+                return Ok(Middleware::Nothing("ratelimit has no effect without average".to_owned()));
             }
             Middleware::Limit(RateLimit::new(name, average / period.as_secs_f64(), number("burst", 1.0)?)?)
         }
         "inflightreq" => {
             let amount = needed("amount")?;
-            Middleware::MaxInFlight(amount.parse().map_err(|_| LabelError::value(amount, "whole number"))?)
+            Middleware::MaxInFlight(
+                amount.parse().map_err(|_| LabelError::value(amount, "non-negative integer"))?,
+            )
         }
         "buffering" => match tree.text("maxrequestbodybytes") {
             Some(size) => {
                 Middleware::MaxBody(size.parse().map_err(|_| LabelError::value(size, "number of bytes"))?)
             }
-            None => Middleware::Nothing("requests and answers are never buffered".to_owned()),
+            None => Middleware::Nothing("requests and responses are never buffered".to_owned()),
         },
         "headers" => Middleware::Headers(headers(tree)?),
-        // Without these, nothing becomes less safe.
+        // Ignoring these does not weaken security.
         "compress" | "retry" | "circuitbreaker" | "contenttype" | "errors" => {
-            Middleware::Nothing(format!("{kind} has no effect here"))
+            Middleware::Nothing(format!("{kind} has no effect in Gantry"))
         }
         _ => return Err(LabelError::Unsupported(kind.to_owned())),
     })
 }
 
-/// A duration such as `1m`, or a number of seconds.
+/// Parses a nonzero duration such as `1m`, or a number of seconds.
 fn period(text: &str) -> Result<Duration, LabelError> {
     let seconds = text.parse().ok().map(Duration::from_secs);
     let known = seconds.or_else(|| gantry_model::duration::parse(text).ok());
-    known.filter(|period| !period.is_zero()).ok_or_else(|| LabelError::value(text, "duration such as 1m"))
+    known
+        .filter(|period| !period.is_zero())
+        .ok_or_else(|| LabelError::value(text, "duration (for example, 1m)"))
 }
 
-/// What browsers are told about pages of other origins, and where clients without TLS go.
+/// Parses the CORS and HTTPS redirect options of a `headers` middleware.
 fn shared(tree: &Tree) -> Result<HeaderChanges, LabelError> {
     let list = |key: &str| -> Vec<String> { tree.list(key).into_iter().map(str::to_owned).collect() };
     let joined = |key: &str| {
@@ -204,10 +209,8 @@ fn shared(tree: &Tree) -> Result<HeaderChanges, LabelError> {
 
 fn headers(tree: &Tree) -> Result<HeaderChanges, LabelError> {
     let mut change = shared(tree)?;
-    let name =
-        |text: &str| text.parse::<HeaderName>().map_err(|_| LabelError::value(text, "name of a header"));
-    let value =
-        |text: &str| HeaderValue::from_str(text).map_err(|_| LabelError::value(text, "value of a header"));
+    let name = |text: &str| text.parse::<HeaderName>().map_err(|_| LabelError::value(text, "header name"));
+    let value = |text: &str| HeaderValue::from_str(text).map_err(|_| LabelError::value(text, "header value"));
     // An empty value removes the header.
     let pair = |key: &str, text: &str| {
         Ok::<_, LabelError>((name(key)?, (!text.is_empty()).then(|| value(text)).transpose()?))

@@ -1,4 +1,4 @@
-//! Gantry's own labels.
+//! Parses Gantry's native `gantry.http.*` labels.
 
 use super::error::LabelError;
 use super::{EntryPoints, Route, Scheme, ServiceRoutes, Target};
@@ -11,10 +11,10 @@ use gantry_model::http_ingress::HttpIngressService;
 use std::sync::Arc;
 
 const PREFIX: &str = "gantry.http.";
-/// Routes of own labels go before those of Traefik's with an equally long rule.
+/// Priority offset that ranks native routes above Traefik routes with a rule of the same length.
 const BASE_PRIORITY: u64 = 1;
 
-/// Reads them. A wrong one closes all routes of the service.
+/// Parses a service's native labels. An invalid label disables all of its native routes.
 pub fn read(service: &HttpIngressService, options: &mut ServiceRoutes) {
     let mut form = RouteOptions::default();
     let mut closed = None;
@@ -22,22 +22,22 @@ pub fn read(service: &HttpIngressService, options: &mut ServiceRoutes) {
         let Some(name) = key.strip_prefix(PREFIX) else { continue };
         match form.set(name, value.trim(), &service.name) {
             Ok(true) => {}
-            // It may be a misspelt one that protects something.
+            // Fail closed, since this may be a misspelled security label.
             Ok(false) => {
-                let reason = format!("label {key} is not known");
-                options.warnings.push(format!("{reason}; nobody gets an answer until it is right"));
+                let reason = format!("unknown label {key}");
+                options.warnings.push(format!("{reason}; the route is disabled until this is fixed"));
                 closed = Some(reason);
             }
             Err(error) => {
                 let reason = format!("label {key}: {}", chain(&error));
-                options.warnings.push(format!("{reason}; nobody gets an answer until it is right"));
+                options.warnings.push(format!("{reason}; the route is disabled until this is fixed"));
                 closed = Some(reason);
             }
         }
     }
     if form.places.is_empty() {
         if form.is_used {
-            options.warnings.push(format!("no label {PREFIX}host says for which host"));
+            options.warnings.push(format!("missing label {PREFIX}host"));
         }
         return;
     }
@@ -72,7 +72,7 @@ pub fn read(service: &HttpIngressService, options: &mut ServiceRoutes) {
     }
 }
 
-/// What the labels say together.
+/// The combined settings from a service's native labels.
 struct RouteOptions {
     places: Vec<String>,
     target: Target,
@@ -97,7 +97,7 @@ impl Default for RouteOptions {
 }
 
 impl RouteOptions {
-    /// Takes one label. Returns whether it is known.
+    /// Applies one label. Returns whether its name is recognized.
     fn set(&mut self, name: &str, value: &str, service: &str) -> Result<bool, LabelError> {
         let list = || value.split(',').map(str::trim).filter(|value| !value.is_empty());
         self.is_used = true;
@@ -112,7 +112,7 @@ impl RouteOptions {
                 if let Some(bad) = list().find(|place| !is_host(place)) {
                     return Err(LabelError::value(
                         bad,
-                        "host name such as shop.example.org, or shop.example.org/folder",
+                        "hostname (for example, shop.example.org or shop.example.org/path)",
                     ));
                 }
                 self.places = list().map(str::to_owned).collect();
@@ -130,7 +130,7 @@ impl RouteOptions {
             }
             "weight" => {
                 self.target.weight =
-                    value.parse().map_err(|_| LabelError::value(value, "whole number from 0"))?;
+                    value.parse().map_err(|_| LabelError::value(value, "non-negative integer"))?;
             }
             "sticky" => {
                 self.target.sticky = match value {
@@ -167,13 +167,13 @@ impl RouteOptions {
             }
             "limit" => {
                 let average: f64 =
-                    value.parse().map_err(|_| LabelError::value(value, "number of requests in a second"))?;
+                    value.parse().map_err(|_| LabelError::value(value, "number of requests per second"))?;
                 let rate = RateLimit::new(service, average, average.max(1.0))?;
                 self.middlewares.insert(0, Arc::new(Middleware::Limit(rate)));
             }
             "max-body" => {
                 let size = gantry_model::size::parse(value)
-                    .map_err(|_| LabelError::value(value, "size such as 10m"))?;
+                    .map_err(|_| LabelError::value(value, "size (for example, 10m)"))?;
                 self.middlewares.push(Arc::new(Middleware::MaxBody(size)));
             }
             _ => return Ok(false),

@@ -1,4 +1,4 @@
-//! Labels that people have written for Traefik, in the forms of its versions 2 and 3.
+//! Parses Traefik v2 and v3 labels.
 
 use super::error::LabelError;
 use super::tree::Tree;
@@ -9,7 +9,7 @@ use gantry_model::error::chain as describe;
 use gantry_model::http_ingress::HttpIngressService;
 use std::sync::Arc;
 
-/// Reads the routers of a service.
+/// Parses the Traefik routers in a service's labels.
 pub fn read(service: &HttpIngressService, named: &NamedMiddlewares, options: &mut ServiceRoutes) {
     let labels = Tree::from_labels(&service.labels, "traefik");
     if labels.is_empty() || labels.text("enable").is_some_and(|value| value.eq_ignore_ascii_case("false")) {
@@ -33,7 +33,7 @@ pub fn read(service: &HttpIngressService, named: &NamedMiddlewares, options: &mu
                 .filter(|word| !word.is_empty())
                 .collect::<Vec<_>>()
                 .join(".");
-            options.warnings.push(format!("labels {key}… are not known (labels of Traefik 1 are not read)"));
+            options.warnings.push(format!("unknown labels {key}… (Traefik 1 labels are not supported)"));
         }
     }
     let tcp = labels.at("tcp.routers");
@@ -44,9 +44,9 @@ pub fn read(service: &HttpIngressService, named: &NamedMiddlewares, options: &mu
         }
     }
     if !labels.at("udp").is_empty() {
-        options.warnings.push("routes for UDP are not supported: publish the port".to_owned());
+        options.warnings.push("UDP routes are not supported: publish the port instead".to_owned());
     }
-    // Traefik makes a route for each service that is enabled and has no other.
+    // Like Traefik, create a default route for an enabled service that defines none.
     if routers.is_empty() && tcp.is_empty() && labels.flag("enable") {
         let target = target(&labels, None);
         match target {
@@ -80,7 +80,8 @@ fn route(
     let rule = Rule::parse(&text).map_err(|source| LabelError::Rule { text: text.clone(), source })?;
     let name = name.to_owned();
     let open = Route {
-        // It also counts if the route is closed: rights are asked for it without the middlewares of others.
+        // Keep the priority even if the route is disabled, because permission checks parse it without other
+        // services' middleware.
         priority: priority(router).ok().flatten().unwrap_or(text.len() as u64),
         name: name.clone(),
         rule,
@@ -93,12 +94,12 @@ fn route(
     let made = complete(open.clone(), router, labels, (named, &service.name), warnings);
     Ok(made.unwrap_or_else(|error| {
         let reason = describe(&error);
-        warnings.push(format!("route {name}: {reason}; nobody gets an answer until it is right"));
+        warnings.push(format!("route {name}: {reason}; the route is disabled until this is fixed"));
         Route { closed: Some(reason), ..open }
     }))
 }
 
-/// Fills in what a router says besides its rule.
+/// Applies a router's options other than its rule.
 fn complete(
     route: Route,
     router: &Tree,
@@ -131,15 +132,16 @@ fn complete(
 }
 
 fn priority(router: &Tree) -> Result<Option<u64>, LabelError> {
-    let number =
-        |value: &str| value.parse().map_err(|_| LabelError::option_value("priority", value, "whole number"));
+    let number = |value: &str| {
+        value.parse().map_err(|_| LabelError::option_value("priority", value, "non-negative integer"))
+    };
     router.text("priority").filter(|value| *value != "0").map(number).transpose()
 }
 
-/// The most middlewares of one route, with those in its chains. Chains of chains grow fast.
+/// Maximum number of middleware per route, including chain members. Nested chains can grow exponentially.
 const MAX_MIDDLEWARES: usize = 100;
 
-/// The steps behind a name, with those of the chains in it.
+/// Resolves a middleware name, expanding chains recursively.
 fn chain(
     name: &str,
     (named, service): (&NamedMiddlewares, &str),
@@ -164,7 +166,8 @@ fn chain(
     Ok(all)
 }
 
-/// The names of entry points are free in Traefik. These are the ones in its documentation.
+/// Maps entry point names to listeners. Traefik allows arbitrary names, so this accepts the ones used in its
+/// documentation.
 fn entry_points(names: &[&str], has_tls: bool) -> Result<EntryPoints, LabelError> {
     let mut entry_points = (false, false);
     for name in names {
@@ -175,7 +178,7 @@ fn entry_points(names: &[&str], has_tls: bool) -> Result<EntryPoints, LabelError
         }
     }
     Ok(match entry_points {
-        // A route with TLS does not answer without.
+        // A route with TLS is never served over plain HTTP.
         _ if has_tls => EntryPoints::Secure,
         (true, false) => EntryPoints::Plain,
         (false, true) => EntryPoints::Secure,
@@ -183,7 +186,7 @@ fn entry_points(names: &[&str], has_tls: bool) -> Result<EntryPoints, LabelError
     })
 }
 
-/// How the containers are reached. `name` is a service of Traefik, of which there may be several in the labels.
+/// Parses the backend settings. `name` selects a Traefik service, since the labels may define several.
 fn target(labels: &Tree, name: Option<&str>) -> Result<Target, LabelError> {
     let services = labels.at("http.services");
     let own = match name.map(bare_name) {
@@ -212,7 +215,7 @@ fn target(labels: &Tree, name: Option<&str>) -> Result<Target, LabelError> {
                     | "loadbalancer.strategy"
             );
         if leaf.starts_with("weighted.") {
-            // A route that leads to another service's containers would get round that one's labels.
+            // Routing to another service's containers would bypass that service's labels.
             return Err(LabelError::WeightedService { service: name.to_owned(), option: leaf });
         }
         if !is_known {
@@ -226,7 +229,7 @@ fn target(labels: &Tree, name: Option<&str>) -> Result<Target, LabelError> {
     };
     let weight = service.text("server.weight").unwrap_or("1");
     let weight: u16 =
-        weight.parse().map_err(|_| LabelError::option_value("weight", weight, "whole number from 0"))?;
+        weight.parse().map_err(|_| LabelError::option_value("weight", weight, "non-negative integer"))?;
     let sticky = service.at("sticky");
     let cookie = sticky.text("cookie.name").unwrap_or("gantry-task").to_owned();
     let is_sticky = !sticky.is_empty() && sticky.text("cookie").is_none_or(|value| value != "false");
@@ -235,7 +238,7 @@ fn target(labels: &Tree, name: Option<&str>) -> Result<Target, LabelError> {
         scheme,
         sticky: is_sticky.then_some(cookie),
         passes_host: service.text("passhostheader").is_none_or(|value| !value.eq_ignore_ascii_case("false")),
-        // Traefik's usual weight is 1.
+        // Scale the weight, because Traefik's default is 1.
         weight: u32::from(weight) * Target::default().weight,
     })
 }

@@ -1,11 +1,12 @@
-//! Labels as a tree: `traefik.http.routers.web.rule` is four branches and a leaf. Letter case does not matter.
+//! A case-insensitive tree of labels, built by splitting keys such as `traefik.http.routers.web.rule` at the
+//! dots.
 
 use std::collections::BTreeMap;
 
-/// The rest of a key with more dots is one word. Each level takes room on the stack.
+/// Maximum tree depth, which bounds recursion. The remainder of a longer key becomes a single segment.
 const MAX_DEPTH: usize = 16;
 
-/// A part of the labels.
+/// A node in the label tree.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tree {
     value: Option<String>,
@@ -13,7 +14,7 @@ pub struct Tree {
 }
 
 impl Tree {
-    /// The labels whose keys begin with this word.
+    /// Builds a tree from the labels whose first key segment is `first`.
     pub fn from_labels(labels: &BTreeMap<String, String>, first: &str) -> Self {
         let mut root = Self::default();
         for (key, value) in labels {
@@ -28,44 +29,44 @@ impl Tree {
         root
     }
 
-    /// A branch; an empty one if there is none.
+    /// Returns the subtree at the dotted `path`, or an empty tree if there is none.
     pub fn at(&self, path: &str) -> &Self {
         static NONE: Tree = Tree { value: None, branches: BTreeMap::new() };
         path.split('.').fold(self, |tree, word| tree.branches.get(word).unwrap_or(&NONE))
     }
 
-    /// The value of a leaf.
+    /// Returns the value at `path`.
     pub fn text(&self, path: &str) -> Option<&str> {
         self.at(path).value.as_deref()
     }
 
-    /// Its own value.
+    /// Returns this node's value.
     pub fn value(&self) -> Option<&str> {
         self.value.as_deref()
     }
 
-    /// Whether a leaf says yes.
+    /// Returns whether the value at `path` is `true`, ignoring case.
     pub fn flag(&self, path: &str) -> bool {
         self.text(path).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// The values of a leaf with a list.
+    /// Returns the comma-separated values at `path`.
     pub fn list(&self, path: &str) -> Vec<&str> {
         let all = self.text(path).unwrap_or_default().split(',').map(str::trim);
         all.filter(|value| !value.is_empty()).collect()
     }
 
-    /// Whether there is nothing.
+    /// Returns whether the node has neither a value nor children.
     pub fn is_empty(&self) -> bool {
         self.value.is_none() && self.branches.is_empty()
     }
 
-    /// The branches with their names.
+    /// Iterates over the node's children and their names.
     pub fn branches(&self) -> impl Iterator<Item = (&str, &Self)> {
         self.branches.iter().map(|(name, tree)| (name.as_str(), tree))
     }
 
-    /// The paths of all leaves.
+    /// Returns the dotted paths of all values in the tree.
     pub fn leaves(&self) -> Vec<String> {
         let own = self.value.iter().map(|_| String::new());
         let below = self.branches.iter().flat_map(|(name, tree)| {

@@ -1,4 +1,4 @@
-//! What labels say happens to real requests.
+//! End-to-end tests of middleware configured through labels.
 
 use super::{ONE, Router, Server, TWO, here};
 use crate::protocol::{NodeConfig, Update};
@@ -13,7 +13,7 @@ fn labelled(mut service: HttpIngressService, labels: &[(&str, &str)]) -> HttpIng
     service
 }
 
-/// A router before one server, whose service has the host `web` and these labels of Gantry.
+/// Starts a proxy and one backend, whose service has the host `web` and the given native labels.
 fn own(labels: &[(&str, &str)]) -> (Router, Server) {
     let (router, server) = (Router::start(), Server::start("127.0.0.11:0", "I am web"));
     let mut web = labelled(here("web", server.address.port(), &[ONE]), &[("gantry.http.host", "web")]);
@@ -22,7 +22,7 @@ fn own(labels: &[(&str, &str)]) -> (Router, Server) {
     (router, server)
 }
 
-/// The same with one middleware of Traefik.
+/// Starts a proxy and one backend with a single Traefik middleware.
 fn middleware(labels: &[(&str, &str)]) -> (Router, Server) {
     let (router, server) = own(&[]);
     let route =
