@@ -1,4 +1,4 @@
-//! Lets the static executable start at the entry of `gantry_linux::entry`.
+//! Sets the static executable's entry point to the one defined in `gantry_linux::entry`.
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");

@@ -1,22 +1,24 @@
-//! Small files that readers see whole or not at all.
+//! Atomic writes of small files.
 
 use std::{fs, io, io::Write, path::Path};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
-/// Writes or replaces a file. It survives the death of this process, but perhaps not a power failure.
+/// Atomically creates or replaces a file. The write survives a process crash, but may not survive a power
+/// failure.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     fs::write(&temporary, bytes)?;
-    // If a rename replaces a file, ext4 writes the new one to the disk at once (ext4(5), auto_da_alloc). An exchange costs nothing.
+    // ext4 flushes the new file immediately when a rename replaces an existing one (ext4(5), auto_da_alloc).
+    // RENAME_EXCHANGE avoids that cost.
     match renameat_with(CWD, &temporary, CWD, path, RenameFlags::EXCHANGE) {
         Ok(()) => fs::remove_file(&temporary),
-        // The file is new, or its file system can't exchange.
+        // The target does not exist yet, or the file system does not support RENAME_EXCHANGE.
         Err(_) => fs::rename(&temporary, path),
     }
 }
 
-/// The same for a file that must survive a power failure.
+/// Atomically creates or replaces a file and syncs it, so that it survives a power failure.
 pub fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     let mut file = fs::File::create(&temporary)?;

@@ -1,5 +1,5 @@
-//! The socket between the runtime and the container's first process: one packet for each step, with
-//! descriptors.
+//! Synchronization socket between the runtime and the container's init process. Each setup step is one
+//! packet, which may carry a file descriptor.
 
 use std::{
     io::{self, IoSlice, IoSliceMut},
@@ -14,80 +14,96 @@ use rustix::net::{
 
 use crate::error::Failure;
 
-/// What the first process tells.
+/// A message from the init process or the intermediate stage process to the runtime.
 #[derive(Debug)]
 pub enum FromInit {
     /// The namespaces exist. Hooks on the runtime's side may run now.
     AwaitHooks,
-    /// The stage has a new user namespace, and waits for its id maps.
+    /// The stage process has created a user namespace and is waiting for its ID mappings.
     AwaitIds,
-    /// The stage has a new time namespace, and waits for its offsets.
+    /// The stage process has created a time namespace and is waiting for its clock offsets.
     AwaitOffsets,
-    /// The stage has made the first process.
+    /// The stage process has created the init process.
     FirstProcess {
-        /// Its id in the runtime's pid namespace.
+        /// PID of the init process in the runtime's PID namespace.
         pid: i32,
-        /// Its pidfd.
+        /// A pidfd for the init process.
         pidfd: OwnedFd,
     },
-    /// The filter is in force. Its listener is attached, for the agent.
+    /// The seccomp filter is installed. Carries the listener file descriptor for the seccomp agent.
     Listener(OwnedFd),
-    /// Everything is ready for the start. The master of the terminal is attached if there is one.
+    /// The process is ready to start. Carries the PTY master if it has a terminal.
     Ready(Option<OwnedFd>),
-    /// It could not go on.
+    /// Setup failed, and the process is about to exit.
     Failed(Failure),
 }
 
-/// What the runtime tells the first process.
+/// A message from the runtime to the init process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ToInit {
-    /// The id maps are written.
+    /// The UID and GID mappings have been written.
     IdsMapped = b'm' as isize,
-    /// The offsets of the time namespace are written.
+    /// The time namespace offsets have been written.
     OffsetsSet = b'o' as isize,
     /// The cgroups exist.
     CgroupsReady = b'c' as isize,
     /// The hooks have run.
     HooksDone = b'h' as isize,
-    /// Run the program.
+    /// Execute the container's command.
     Start = b's' as isize,
 }
 
-/// One end.
+/// One end of the synchronization socket.
 #[derive(Debug)]
 pub struct Channel {
     fd: OwnedFd,
 }
 
-/// Longest packet. A longer chain of causes is cut.
+/// Maximum packet size in bytes. Longer error messages are truncated.
 const MAX_PACKET_LEN: usize = 16 * 1024;
 
 impl Channel {
-    /// Both ends.
+    /// Creates a connected pair of channels.
+    ///
+    /// # Errors
+    ///
+    /// Fails if socketpair(2) fails, for example at the file descriptor limit.
     pub fn pair() -> io::Result<(Channel, Channel)> {
         let (a, b) =
             rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
         Ok((Channel { fd: a }, Channel { fd: b }))
     }
 
-    /// Tells the first process.
+    /// Sends a message to the init process.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the peer has closed the channel.
     pub fn notify(&self, message: ToInit) -> io::Result<()> {
         rustix::net::send(&self.fd, &[message as u8], SendFlags::NOSIGNAL)?;
         Ok(())
     }
 
-    /// Waits for one message of the runtime. The end of the connection is an error, because then nobody waits
-    /// for this process any more.
+    /// Blocks until the runtime sends `message`.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnexpectedEof` if the runtime closes the channel or sends a different message, or the error
+    /// from recv(2).
     pub fn expect(&self, message: ToInit) -> io::Result<()> {
         let mut byte = [0_u8; 1];
         let (length, _) = retry(|| rustix::net::recv(&self.fd, &mut byte[..], RecvFlags::empty()))?;
         if length == 1 && byte[0] == message as u8 {
             return Ok(());
         }
-        Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the runtime went away"))
+        Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the runtime closed the connection"))
     }
 
-    /// Tells the runtime.
+    /// Sends a message to the runtime.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the runtime has closed the channel.
     pub fn report(&self, message: &FromInit) -> io::Result<()> {
         match message {
             FromInit::AwaitHooks => send(self.fd.as_fd(), b"h", None),
@@ -110,7 +126,11 @@ impl Channel {
         }
     }
 
-    /// The next message of the first process; none if it has ended or has become the user's program.
+    /// Receives the next message from the init process, or `None` once it has exited or called execve(2).
+    ///
+    /// # Errors
+    ///
+    /// Fails if the socket cannot be read or the packet is malformed.
     pub fn next(&self) -> io::Result<Option<FromInit>> {
         match self.answer() {
             Err(error) if error.kind() == io::ErrorKind::ConnectionReset => Ok(None),
@@ -118,8 +138,12 @@ impl Channel {
         }
     }
 
-    /// As [`Channel::next`], but it is an error (ECONNRESET) if the first process ended before it read its
-    /// messages.
+    /// Receives the next message like [`Channel::next`], but treats a connection reset as an error.
+    ///
+    /// # Errors
+    ///
+    /// Returns `ECONNRESET` if the init process exited without reading its pending messages, and
+    /// `InvalidData` for a malformed packet.
     pub fn answer(&self) -> io::Result<Option<FromInit>> {
         let (packet, fd) = receive(self.fd.as_fd())?;
         Ok(match packet.split_first() {
@@ -144,7 +168,7 @@ impl Channel {
     }
 }
 
-/// Reads an exit code and a message.
+/// Decodes a failure packet: an exit code followed by the error message.
 fn failed(bytes: &[u8], errno: Option<i32>) -> FromInit {
     let (exit_code, message) = bytes.split_first().unwrap_or((&125, &[]));
     FromInit::Failed(Failure { errno, ..Failure::new(String::from_utf8_lossy(message), (*exit_code).into()) })
@@ -171,7 +195,11 @@ fn retry<T>(mut call: impl FnMut() -> rustix::io::Result<T>) -> io::Result<T> {
     }
 }
 
-/// Sends bytes with at most one descriptor.
+/// Sends `bytes` and an optional file descriptor over a Unix socket.
+///
+/// # Errors
+///
+/// Returns the error from sendmsg(2), such as `EPIPE` if the peer has closed the socket.
 pub fn send(socket: BorrowedFd<'_>, bytes: &[u8], fd: Option<BorrowedFd<'_>>) -> io::Result<()> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
@@ -183,12 +211,16 @@ pub fn send(socket: BorrowedFd<'_>, bytes: &[u8], fd: Option<BorrowedFd<'_>>) ->
     Ok(())
 }
 
-/// Receives bytes with at most one descriptor; no bytes at the end. ECONNRESET means that the other end was
-/// closed without an answer, before it read what it was sent.
+/// Receives a packet and an optional file descriptor. An empty packet means EOF.
+///
+/// # Errors
+///
+/// Returns the error from recvmsg(2). `ECONNRESET` means that the peer closed the socket without replying or
+/// reading its pending messages.
 pub fn receive(socket: BorrowedFd<'_>) -> io::Result<(Vec<u8>, Option<OwnedFd>)> {
     match receive_once(socket) {
-        // The other end was closed with unread messages. The kernel reports that once, before the other end's
-        // earlier messages, which are still here.
+        // The peer closed the socket with unread messages. The kernel reports this once, ahead of any
+        // messages that the peer had already sent, so read again.
         Err(error) if error.kind() == io::ErrorKind::ConnectionReset => match receive_once(socket) {
             Ok((bytes, _)) if bytes.is_empty() => Err(error),
             other => other,

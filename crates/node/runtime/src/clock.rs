@@ -1,6 +1,6 @@
-//! The time of day, in the form that the documents of this crate use.
+//! Timestamps for the state and exit records.
 
-/// Now, RFC 3339 with up to nine digits of a second, in UTC.
+/// Returns the current UTC time in RFC 3339 format, with up to nine fractional digits.
 pub fn now() -> String {
     jiff::Timestamp::now().to_string()
 }

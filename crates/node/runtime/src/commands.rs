@@ -1,4 +1,4 @@
-//! The command line of `gantry-runtime`: global options, then one command in a file of its own.
+//! The `gantry-runtime` CLI. This module parses the global options, and each subcommand has its own module.
 
 mod checkpoint;
 mod create;
@@ -35,14 +35,14 @@ use crate::{
     state::{DEFAULT_ROOT, Store},
 };
 
-/// Options before the command.
+/// Global options, which precede the subcommand.
 #[derive(Debug)]
 pub struct Global {
-    /// Where state is kept.
+    /// Container state store (`--root`).
     pub store: Store,
-    /// Who makes cgroups.
+    /// Cgroup driver (`--systemd-cgroup`).
     pub manager: CgroupManager,
-    /// The executable that checkpoints and restores.
+    /// Path of the CRIU executable (`--criu`).
     pub criu: PathBuf,
 }
 
@@ -73,16 +73,16 @@ usage: gantry-runtime [--root DIR] [--log FILE] [--log-format text|json] [--debu
           [--tcp-established] [--ext-unix-sk] [--shell-job] [--file-locks] [--lazy-pages] [--status-fd FD]
           [--page-server ADDRESS:PORT] [--manage-cgroups-mode MODE] [--empty-ns KIND] [--auto-dedup] ID
   restore [--bundle DIR] [--detach] [--pid-file FILE] [--lsm-profile TYPE:NAME]
-          [--lsm-mount-context CONTEXT] and the options of checkpoint that fit ID
+          [--lsm-mount-context CONTEXT] and the applicable checkpoint options ID
   features
   spec    [--bundle DIR] [--rootless]
-  monitor [--early] DIR                 stay with one container of the engine
-  init    [--] COMMAND [ARGUMENT...]    first process of a container: reaps and passes signals on
+  monitor [--early] DIR                 supervise a container for the engine
+  init    [--] COMMAND [ARGUMENT...]    run as PID 1: reap zombies and forward signals
 ";
 
 /// Runs the command line and returns the exit code.
 pub fn main(all: Vec<OsString>) -> i32 {
-    // This comes first: the reaper runs inside images and must not touch anything.
+    // Handle `init` first: it runs inside the container and must skip all other setup.
     if all.get(1).is_some_and(|word| word == "init") {
         return pid1::run(all[2..].to_vec());
     }
@@ -92,9 +92,10 @@ pub fn main(all: Vec<OsString>) -> i32 {
         Err(error) => {
             log::error(&gantry_model::error::chain(&error));
             match error {
-                // `exec` and `run` answer for the program, which could not run. The other commands just fail.
+                // `exec` and `run` use the shell's exit codes when the container's command cannot be
+                // executed.
                 _ if matches!(error.exit_code(), 126 | 127) => error.exit_code(),
-                // As with runc: any other code could come from a program.
+                // Matches runc. Any other code could be mistaken for the command's own exit code.
                 _ if command == "exec" => 255,
                 _ => 1,
             }
@@ -144,14 +145,16 @@ fn dispatch(all: &[OsString], name: &mut String) -> Result<i32> {
             other => return Err(Error::Usage(other.unexpected().to_string())),
         }
     }
-    // As with runc: callers ask this way whether it exists.
+    // Succeed like runc, because callers run the bare command to check that the runtime is installed.
     print(USAGE)?;
     Ok(0)
 }
 
-/// The default folder for state. An ordinary user has one of his own (XDG Base Directory), also if an engine
-/// has made him root of a user namespace. A user who is logged in as root of such a namespace, as in a
-/// container, has not.
+/// Returns the default state directory.
+///
+/// Unprivileged users get one under `XDG_RUNTIME_DIR`, even if a rootless engine has mapped them to root in a
+/// user namespace. A user logged in as root inside a user namespace, as in a container, gets the system
+/// directory.
 fn default_root() -> PathBuf {
     let Some(own) = std::env::var_os("XDG_RUNTIME_DIR").filter(|dir| !dir.is_empty()) else {
         return PathBuf::from(DEFAULT_ROOT);
@@ -164,11 +167,14 @@ fn default_root() -> PathBuf {
     if ordinary { PathBuf::from(own).join("gantry-runtime") } else { PathBuf::from(DEFAULT_ROOT) }
 }
 
-/// The runtime finds out by trying what the kernel refuses. It accepts runc's option, which changes nothing.
+/// Validates `--rootless`, which is accepted for runc compatibility but has no effect. The runtime detects
+/// missing privileges from the kernel's errors.
 fn check_rootless(value: &str) -> Result<()> {
     match value {
         "auto" | "true" | "false" | "1" | "0" | "t" | "f" | "" => Ok(()),
-        other => Err(Error::Usage(format!("--rootless {other:?} is none of true, false and auto"))),
+        other => {
+            Err(Error::Usage(format!("invalid --rootless value {other:?}: expected true, false or auto")))
+        }
     }
 }
 
@@ -212,30 +218,30 @@ pub(crate) fn print(text: &str) -> Result<()> {
         .context(|| "write to standard output".to_owned())
 }
 
-/// The value of an option as text.
+/// Returns the current option's value as a string.
 pub(crate) fn text(parser: &mut lexopt::Parser) -> Result<String> {
     let value = parser.value().map_err(|error| Error::Usage(error.to_string()))?;
-    value.into_string().map_err(|value| Error::Usage(format!("{value:?} is not text")))
+    value.into_string().map_err(|value| Error::Usage(format!("{value:?} is not valid UTF-8")))
 }
 
-/// The value of an option as a path.
+/// Returns the current option's value as a path.
 pub(crate) fn path(parser: &mut lexopt::Parser) -> Result<PathBuf> {
     parser.value().map(PathBuf::from).map_err(|error| Error::Usage(error.to_string()))
 }
 
-/// The value of an option as a number.
+/// Parses the current option's value as a number.
 pub(crate) fn number<T: std::str::FromStr>(parser: &mut lexopt::Parser) -> Result<T> {
     let value = text(parser)?;
-    value.parse().map_err(|_| Error::Usage(format!("{value:?} is not a number in range")))
+    value.parse().map_err(|_| Error::Usage(format!("{value:?} is not a number or is out of range")))
 }
 
-/// The next argument.
+/// Returns the next argument, accepting Go-style flags.
 pub(crate) fn next<'p>(parser: &'p mut lexopt::Parser) -> Result<Option<lexopt::Arg<'p>>> {
     go_flags::translate(parser)?;
     parser.next().map_err(|error| Error::Usage(error.to_string()))
 }
 
-/// The only operand of a command without options.
+/// Parses the arguments of a subcommand that takes one operand and no options.
 fn operand(mut parser: lexopt::Parser, name: &str) -> Result<String> {
     let mut operand = None;
     while let Some(argument) = next(&mut parser)? {
@@ -247,7 +253,7 @@ fn operand(mut parser: lexopt::Parser, name: &str) -> Result<String> {
     required(operand, name)
 }
 
-/// The operand, or a complaint.
+/// Returns the operand, or a usage error if it is missing.
 pub(crate) fn required(operand: Option<String>, name: &str) -> Result<String> {
     operand.ok_or_else(|| Error::Usage(format!("{name} is missing")))
 }

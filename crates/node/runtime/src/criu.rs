@@ -1,9 +1,9 @@
-//! Freezing a container to files and bringing it back, with the command criu(8).
+//! Checkpoint and restore with criu(8).
 //!
-//! criu is another program with rights of its own. It must be told several things about a container: its
-//! root, the mounts that come from outside, foreign namespaces, its standard streams. All this is decided
-//! here, so that tests can read it. A container with a terminal, and one in a systemd scope, need criu's
-//! socket ([`rpc`]).
+//! CRIU runs as a separate privileged process and needs a description of the container: its rootfs, external
+//! mounts, joined namespaces and standard streams. This module builds those arguments in a form that tests
+//! can inspect. Containers with a terminal or a systemd scope require CRIU's RPC interface (the `rpc`
+//! module).
 
 mod rpc;
 
@@ -36,34 +36,34 @@ use crate::{
     plan,
 };
 
-/// Settings for both directions, like runc's options of the same names.
+/// Options shared by checkpoint and restore, matching runc's options of the same names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// The executable.
+    /// Path of the CRIU executable.
     pub criu: PathBuf,
-    /// Folder of the images.
+    /// Directory that holds the checkpoint images.
     pub images: PathBuf,
-    /// Folder for logs; by default that of the images.
+    /// Directory for CRIU's logs. Defaults to the image directory.
     pub work: Option<PathBuf>,
-    /// Flags that criu has under the same name.
+    /// Flags passed to CRIU unchanged.
     pub flags: Vec<&'static str>,
-    /// `soft`, `full`, `strict` or `ignore`.
+    /// Cgroup mode: `soft` (the default), `full`, `strict` or `ignore`.
     pub manage_cgroups: Option<String>,
-    /// Namespaces that are made empty.
+    /// Namespaces that are created but whose contents are not restored.
     pub empty_namespaces: Vec<String>,
-    /// Options of one direction, as criu takes them.
+    /// Extra CRIU arguments specific to either checkpoint or restore.
     pub more: Vec<OsString>,
 }
 
-/// Standard streams of a frozen container, beside its images.
+/// The targets of a checkpointed container's stdio file descriptors, stored alongside its images.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Streams(pub Vec<String>);
 
-/// Name of the file with [`Streams`], as runc calls it.
+/// File name for [`Streams`], the same as in runc.
 const STREAMS_FILE: &str = "descriptors.json";
 
 impl Streams {
-    /// Those of a process.
+    /// Reads the stdio targets of process `pid` from /proc.
     pub fn for_pid(pid: i32) -> Streams {
         let link = |number: i32| fs::read_link(format!("/proc/{pid}/fd/{number}"));
         Streams(
@@ -73,14 +73,23 @@ impl Streams {
         )
     }
 
-    /// Writes them beside the images.
+    /// Writes `descriptors.json` to the image directory.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory is missing or not writable.
     pub fn save(&self, images: &Path) -> Result<()> {
         let file = images.join(STREAMS_FILE);
         let bytes = serde_json::to_vec(self).map_err(io::Error::from);
         bytes.and_then(|bytes| fs::write(&file, bytes)).context(|| format!("write {}", file.display()))
     }
 
-    /// Reads them. Images of other runtimes need not have them.
+    /// Reads `descriptors.json` from the image directory. A missing file yields an empty list, because other
+    /// runtimes may not write one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is unreadable or malformed.
     pub fn load(images: &Path) -> Result<Streams> {
         let file = images.join(STREAMS_FILE);
         match fs::read(&file) {
@@ -90,7 +99,7 @@ impl Streams {
         }
     }
 
-    /// Pipes are replaced by the streams of the process that restores.
+    /// Appends the arguments that replace checkpointed pipes with the restoring process's stdio.
     fn arguments(&self, list: &mut Vec<OsString>) {
         for (number, target) in self.0.iter().enumerate().filter(|(_, target)| target.starts_with("pipe:")) {
             add(list, "--inherit-fd", format!("fd[{number}]:{target}"));
@@ -113,14 +122,15 @@ impl Settings {
         list.extend(self.flags.iter().map(OsString::from));
         list.push(format!("--manage-cgroups={}", self.manage_cgroups.as_deref().unwrap_or("soft")).into());
         for name in &self.empty_namespaces {
-            // criu's name of the kind.
+            // CRIU calls the network namespace "net".
             add(&mut list, "--empty-ns", if name == "network" { "net" } else { name });
         }
         list.extend(self.more.iter().cloned());
         list
     }
 
-    /// Arguments that freeze the container with this first process. `groups` come from [`group_mounts`].
+    /// Returns the CRIU arguments to checkpoint the container whose init process is `pid`. `groups` comes
+    /// from [`group_mounts`].
     pub fn dump(
         &self,
         command: &str,
@@ -131,7 +141,8 @@ impl Settings {
         groups: &[(String, PathBuf)],
     ) -> Vec<OsString> {
         let mut list = self.common(command, root);
-        // A namespace of another container is neither frozen nor made anew. The process has it, even if its path is gone.
+        // A joined namespace is external, so CRIU neither dumps nor recreates it. Look it up through the
+        // process, because its original path may be gone.
         if let Some(joined) =
             joined_network(spec).and_then(|_| fs::metadata(format!("/proc/{pid}/ns/net")).ok())
         {
@@ -151,8 +162,12 @@ impl Settings {
         list
     }
 
-    /// Arguments that bring a container back. Masked files show the file at `null`; `groups` come from
-    /// [`group_mounts`].
+    /// Returns the CRIU arguments to restore a container. `null` is the mount source for masked files, and
+    /// `groups` comes from [`group_mounts`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the checkpoint's `descriptors.json` is unreadable or malformed.
     pub fn restore(
         &self,
         spec: &Spec,
@@ -167,7 +182,7 @@ impl Settings {
         list.push("--restore-detached".into());
         add(&mut list, "--pidfile", pid_file);
         add(&mut list, "--cgroup-root", cgroup);
-        // One that is in no image is not made.
+        // CRIU ignores external mounts that do not appear in the images.
         let hidden = hidden(spec).map(|path| (path.clone(), null.to_owned()));
         let devices = bound_devices(spec).map(|device| (device.path.clone(), PathBuf::from(device.path)));
         for (destination, source) in
@@ -179,7 +194,12 @@ impl Settings {
         Ok(list)
     }
 
-    /// Runs criu. Its own log has the best explanation of a failure.
+    /// Runs CRIU with `arguments` and waits for it to exit.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Io`] if CRIU cannot be started, or [`Error::Criu`] with the last errors from its log
+    /// if it exits unsuccessfully.
     pub fn run(&self, arguments: &[OsString]) -> Result<()> {
         let mut command = Command::new(&self.criu);
         command.args(arguments).stdin(std::process::Stdio::inherit());
@@ -187,7 +207,13 @@ impl Settings {
         if status.success() { Ok(()) } else { Err(self.failure(arguments, status.to_string())) }
     }
 
-    /// As [`Settings::run`], over criu's socket. `before` may use criu's process before the request is sent.
+    /// Runs CRIU like [`Settings::run`], but over RPC. Calls `before` with CRIU's PID before sending the
+    /// request.
+    ///
+    /// # Errors
+    ///
+    /// Fails if CRIU cannot be started, `before` fails, an argument has no RPC equivalent, or CRIU does not
+    /// report success.
     pub fn ask(&self, arguments: &[OsString], before: impl FnOnce(i32) -> Result<()>) -> Result<Response> {
         let conversation = Session::start(&self.criu).context(|| self.error_context())?;
         before(conversation.pid())?;
@@ -195,36 +221,35 @@ impl Settings {
         if answer.success {
             return Ok(answer);
         }
-        let warning = if answer.warning.is_empty() { "it failed" } else { &answer.warning };
+        let warning = if answer.warning.is_empty() { "request failed" } else { &answer.warning };
         Err(self.failure(arguments, warning.to_owned()))
     }
 
     fn error_context(&self) -> String {
         let criu = self.criu.display();
-        format!("run {criu} (checkpoint and restore need CRIU; --criu names the executable)")
+        format!("run {criu} (checkpoint and restore need CRIU; use --criu to specify the executable)")
     }
 
     fn failure(&self, arguments: &[OsString], status: String) -> Error {
         let name = arguments.first().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
         let log = self.work.as_ref().unwrap_or(&self.images).join(format!("{name}.log"));
-        // A log that cannot be read has no reason either.
+        // Treat an unreadable log as empty.
         let reason = reason(&fs::read_to_string(&log).unwrap_or_default());
         Error::Criu { command: name, status, log, reason }
     }
 }
 
-/// The explanation of a failure in criu's log: its last errors. The first ones may be about features that
-/// criu looked for in vain.
+/// Returns the last three errors in CRIU's log. Earlier ones are often harmless feature probes.
 fn reason(log: &str) -> String {
     let told = |line: &&str| line.contains("Error") && !line.ends_with("FAILED.");
     let errors: Vec<&str> = log.lines().map(str::trim).filter(told).collect();
     match errors.len() {
-        0 => "it wrote no error".to_owned(),
+        0 => "no error was logged".to_owned(),
         count => errors[count.saturating_sub(3)..].join("; "),
     }
 }
 
-/// Mounts that do not belong to the container: the bind mounts of the configuration.
+/// Returns the destination and source of each bind mount in the spec. CRIU treats these as external.
 fn outer_mounts(spec: &Spec, bundle: &Path) -> impl Iterator<Item = (String, PathBuf)> {
     let is_bind = |mount: &&crate::oci::Mount| {
         mount.kind.as_deref() == Some("bind")
@@ -234,8 +259,8 @@ fn outer_mounts(spec: &Spec, bundle: &Path) -> impl Iterator<Item = (String, Pat
     spec.mounts.iter().filter(is_bind).map(move |mount| (mount.destination.clone(), source(mount)))
 }
 
-/// Where a container shows its cgroups of version 1, and their folders. Each is a part of a hierarchy of the
-/// host, which criu accepts only as an external mount.
+/// Returns the container path and host directory of each cgroup v1 mount. These are subtrees of host
+/// hierarchies, which CRIU accepts only as external mounts.
 pub fn group_mounts(spec: &Spec, group: &Cgroup) -> Vec<(String, PathBuf)> {
     let shown = spec.mounts.iter().filter(|mount| mount.kind.as_deref() == Some("cgroup"));
     let dirs = || group.dirs().iter().filter(|dir| dir.version == Version::V1);
@@ -251,18 +276,22 @@ fn user_namespaces(spec: &Spec) -> impl Iterator<Item = &Namespace> {
     namespaces.filter(|namespace| namespace.kind == NamespaceKind::User)
 }
 
-/// Whether a container has a user namespace of its own.
+/// Returns whether the spec creates a new user namespace.
 pub fn has_user_namespace(spec: &Spec) -> bool {
     user_namespaces(spec).any(|namespace| plan::path_of(namespace).is_none())
 }
 
-/// Refuses containers that criu would not restore faithfully.
+/// Checks that CRIU can restore the container faithfully.
+///
+/// # Errors
+///
+/// Fails if the container joins an existing user namespace, or if that namespace cannot be opened.
 pub fn check(spec: &Spec) -> Result<()> {
     for namespace in user_namespaces(spec) {
         if let Some(joined) = plan::joined(namespace)? {
             let path = joined.path.display();
             let problem = format!(
-                "the container joins the user namespace {path}: criu would make one of its own for it"
+                "the container joins the user namespace {path}, but criu would restore it into a new one"
             );
             return Err(plan::config("linux.namespaces", &problem));
         }
@@ -270,7 +299,8 @@ pub fn check(spec: &Spec) -> Result<()> {
     Ok(())
 }
 
-/// Devices that are bound from the host, because a user namespace may not make any.
+/// Returns the devices that are bind-mounted from the host because device nodes cannot be created in a user
+/// namespace.
 pub fn bound_devices(spec: &Spec) -> impl Iterator<Item = Device> {
     let linux = spec.linux.as_ref().filter(|_| has_user_namespace(spec));
     let devices = linux.into_iter().flat_map(|linux| defaults::devices_with(&linux.devices));
@@ -281,8 +311,8 @@ fn hidden(spec: &Spec) -> impl Iterator<Item = &String> {
     spec.linux.iter().flat_map(|linux| &linux.masked_paths)
 }
 
-/// The masked paths of a container that are files. Folders are masked by one of the container's own file
-/// systems.
+/// Returns the masked paths that are files. Masked directories are covered by a container-local file system
+/// and are not external.
 fn hidden_files(spec: &Spec, pid: i32) -> impl Iterator<Item = String> {
     let root = Root::open(format!("/proc/{pid}/root")).ok();
     let is_file = move |path: &&String| {
@@ -298,10 +328,15 @@ fn joined_network(spec: &Spec) -> Option<&Path> {
     network.find_map(|namespace| namespace.path.as_deref())
 }
 
-/// The name of a joined network namespace in the images, as with runc.
+/// Key that identifies a joined network namespace in the images, the same as in runc.
 const NETWORK: &str = "extRootNetNS";
 
-/// Opens the network namespace that a container joins, so that criu inherits it. Returns the arguments that tell criu so.
+/// Opens the container's joined network namespace, if any, for CRIU to inherit. Returns the file descriptor
+/// and the matching `--inherit-fd` arguments.
+///
+/// # Errors
+///
+/// Fails if the namespace path cannot be opened.
 pub fn inherit_network(spec: &Spec) -> Result<Option<(OwnedFd, [OsString; 2])>> {
     let Some(path) = joined_network(spec) else { return Ok(None) };
     let open = rustix::fs::open(path, rustix::fs::OFlags::RDONLY, rustix::fs::Mode::empty());
@@ -310,7 +345,7 @@ pub fn inherit_network(spec: &Spec) -> Result<Option<(OwnedFd, [OsString; 2])>> 
     Ok(Some((fd, arguments)))
 }
 
-/// The folder through which criu stops all processes at once.
+/// Returns the cgroup directory that CRIU uses to freeze the container.
 pub fn freezer(group: &Cgroup) -> Option<PathBuf> {
     let has = |dir: &&gantry_linux::cgroup::CgroupDir| dir.controllers.iter().any(|name| name == "freezer");
     let unified = || group.dirs().first().filter(|_| group.dirs().len() == 1);
@@ -339,7 +374,7 @@ mod tests {
         let mut spec = ordinary_spec(&["sh"]);
         spec.linux.as_mut().unwrap().masked_paths =
             vec!["/dev/null".into(), "/tmp".into(), "/nonexistent".into()];
-        // This process's own root, where /dev/null is the null device and /tmp is a folder.
+        // Use the test process's root, where /dev/null is the null device and /tmp is a directory.
         let own = std::process::id().cast_signed();
         assert_eq!(hidden_files(&spec, own).collect::<Vec<_>>(), ["/dev/null"]);
     }

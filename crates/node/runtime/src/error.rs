@@ -1,5 +1,7 @@
-//! The errors of the runtime, and how they are reported: a chain of sentences, and the exit code that a shell
-//! expects.
+//! Runtime errors and their shell-style exit codes.
+//!
+//! Docker, containerd and Podman recognize some of these errors by their text, such as "does not exist",
+//! "container not running" and "executable file not found". Do not reword those phrases.
 
 use std::{io, path::PathBuf};
 
@@ -11,104 +13,104 @@ use serde::{Deserialize, Serialize};
 
 use crate::oci::DocumentError;
 
-/// The error of a container that was killed or not started because its lease had run out.
+/// Error message for a container that was killed or not started because the node's lease expired. Do not
+/// reword it: reports written by the previous release are recognized by this text.
 pub(crate) const LEASE_EXPIRED: &str =
     "the node's lease has run out, because it has lost touch with the managers";
 
-/// A failed act of the runtime.
+/// An error from a runtime operation.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The kernel refused something.
+    /// A system call or I/O operation failed.
     #[error("{operation}")]
     Io {
-        /// What was tried, on what.
+        /// The failed operation and its target.
         operation: String,
-        /// Why not.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
     /// A mount failed.
     #[error("{operation}")]
     Mount {
-        /// What was tried, on what.
+        /// The failed operation and its target.
         operation: String,
-        /// Why not.
+        /// The underlying mount error.
         #[source]
         source: MountError,
     },
-    /// A path inside the container's root failed.
+    /// A path inside the container's rootfs could not be resolved or created.
     #[error("{operation}")]
     Path {
-        /// What was tried, on what.
+        /// The failed operation and its target.
         operation: String,
-        /// Why not.
+        /// The underlying path error.
         #[source]
         source: RootError,
     },
     /// A network device could not be configured.
     #[error("{operation}")]
     Network {
-        /// What was tried, on what.
+        /// The failed operation and its target.
         operation: String,
-        /// Why not.
+        /// The underlying netlink error.
         #[source]
         source: gantry_linux::netlink::Error,
     },
-    /// A cgroup failed.
-    #[error("set up cgroup of {id}")]
+    /// A cgroup operation failed.
+    #[error("failed to set up cgroup of {id}")]
     Cgroup {
-        /// The container.
+        /// Container ID.
         id: String,
-        /// Why not.
+        /// The underlying cgroup error.
         #[source]
         source: CgroupError,
     },
-    /// A document cannot be read.
+    /// An OCI JSON document could not be read or parsed.
     #[error(transparent)]
     Document(#[from] DocumentError),
     /// A seccomp policy cannot be compiled.
-    #[error("compile seccomp filter")]
+    #[error("failed to compile seccomp filter")]
     Seccomp(#[from] CompileError),
-    /// A configuration asks for something impossible.
+    /// The container configuration is invalid or unsupported.
     #[error("config: {field}: {problem}")]
     Config {
-        /// Which part.
+        /// Path of the offending field, such as `process.cwd`.
         field: String,
-        /// What is wrong with it.
+        /// Why the value was rejected.
         problem: String,
     },
-    /// The program is not there.
+    /// The executable was not found.
     #[error("exec: \"{program}\": {problem}")]
     NoProgram {
-        /// As it was asked for.
+        /// Executable name as given in `process.args`.
         program: String,
-        /// What was not found.
+        /// Details of the failed lookup.
         problem: String,
     },
-    /// The program cannot be executed.
+    /// The file exists but cannot be executed.
     #[error("exec: \"{program}\": {problem}")]
     NotExecutable {
-        /// As it was asked for.
+        /// Executable name as given in `process.args`.
         program: String,
-        /// Why not.
+        /// Why the file cannot be executed.
         problem: String,
     },
-    /// What the container's first process said before it ended.
+    /// An error that the container's init process reported before exiting.
     #[error(transparent)]
     Child(Failure),
-    /// It ended without a word.
-    #[error("the container's first process ended during {during} ({how})")]
+    /// The init process exited without reporting an error.
+    #[error("the container's init process exited during {during} ({how})")]
     ChildGone {
-        /// In which phase.
+        /// The phase in which the process exited.
         during: &'static str,
         /// Exit code or signal.
         how: String,
     },
-    /// A process that was to run in a container ended without a message, for example because the container
-    /// ended meanwhile.
-    #[error("the process that entered container {id} ended before it ran its program ({how})")]
+    /// An exec process exited without reporting an error, for example because the container stopped.
+    #[error("the new process in container {id} exited before running its command ({how})")]
     EntrantGone {
-        /// The container.
+        /// Container ID.
         id: String,
         /// Exit code or signal.
         how: String,
@@ -116,111 +118,111 @@ pub enum Error {
     /// A hook failed.
     #[error("{point} hook {path}: {problem}")]
     Hook {
-        /// Which point of the life cycle.
+        /// Lifecycle stage, such as `prestart`.
         point: &'static str,
-        /// The program.
+        /// Path of the hook executable.
         path: PathBuf,
-        /// How it ended, and what it wrote to its standard error.
+        /// The hook's exit status and stderr output.
         problem: String,
     },
-    /// An id that is no file name.
+    /// The container ID is not usable as a file name.
     #[error(
-        "container id {0:?} must consist of letters, digits and the characters + - . _ and be no longer than 1024"
+        "container ID {0:?} must consist of letters, digits and + - . _ and be at most 1024 characters long"
     )]
     BadId(String),
-    /// The id is taken.
+    /// A container with this ID already exists.
     #[error("container {0} already exists")]
     Exists(String),
     /// There is no such container.
     #[error("container {0} does not exist")]
     NoContainer(String),
-    /// The state of the container forbids it.
+    /// The operation is not allowed in the container's current state.
     #[error("cannot {operation} container {id}: it is {status}")]
     WrongState {
-        /// What was asked for.
+        /// The requested operation.
         operation: &'static str,
-        /// The container.
+        /// Container ID.
         id: String,
-        /// What it is.
+        /// The container's current status.
         status: String,
     },
-    /// The first process of the container is gone.
+    /// The container's init process has exited.
     #[error("cannot {operation} container {id}: container not running")]
     NotRunning {
-        /// What was asked for.
+        /// The requested operation.
         operation: &'static str,
-        /// The container.
+        /// Container ID.
         id: String,
     },
-    /// A container that is to be deleted still runs.
+    /// The container cannot be deleted because it has not stopped.
     #[error("cannot delete container {id} that is not stopped: it is {status}")]
     NotStopped {
-        /// The container.
+        /// Container ID.
         id: String,
-        /// What it is.
+        /// The container's current status.
         status: String,
     },
-    /// systemd cannot be asked, or refuses.
+    /// systemd is unreachable or rejected the request.
     #[error("{operation}")]
     Systemd {
-        /// What was tried, on what.
+        /// The failed operation and its target.
         operation: String,
-        /// Why not.
+        /// The underlying D-Bus error.
         #[source]
         source: DbusError,
     },
-    /// A job of systemd failed.
-    #[error("{operation}: the job ended as {result}")]
+    /// A systemd job failed.
+    #[error("{operation}: the job finished with result {result}")]
     SystemdJob {
-        /// What was waited for.
+        /// The operation that queued the job.
         operation: String,
-        /// How it ended.
+        /// The job result reported by systemd.
         result: String,
     },
-    /// criu failed.
+    /// CRIU reported a failure.
     #[error("criu {command}: {status}: {reason} (see {log})")]
     Criu {
-        /// Its command.
+        /// CRIU subcommand, such as `dump`.
         command: String,
-        /// How it ended.
+        /// CRIU's exit status or RPC error message.
         status: String,
-        /// Its log.
+        /// Path of CRIU's log file.
         log: PathBuf,
-        /// The last errors in it.
+        /// The last errors in the log.
         reason: String,
     },
-    /// A state file is damaged.
-    #[error("parse state {path}")]
+    /// A state file is corrupt.
+    #[error("failed to parse state {path}")]
     State {
-        /// The file.
+        /// Path of the state file.
         path: PathBuf,
-        /// Why.
+        /// The underlying JSON error.
         #[source]
         source: serde_json::Error,
     },
-    /// The container may not start without a lease.
-    #[error("start the program: {}", LEASE_EXPIRED)]
+    /// The container cannot start because the node's lease has expired.
+    #[error("cannot start the container: {}", LEASE_EXPIRED)]
     LeaseExpired,
-    /// A command line that is not understood.
+    /// The command line is invalid.
     #[error("{0}")]
     Usage(String),
-    /// Another runtime failed.
+    /// An external OCI runtime failed.
     #[error("{runtime} {command}: {message}")]
     External {
-        /// The executable.
+        /// Path of the runtime executable.
         runtime: PathBuf,
-        /// Its command.
+        /// The subcommand that failed.
         command: &'static str,
-        /// What it said.
+        /// The runtime's error message.
         message: String,
     },
 }
 
-/// Result of an act of the runtime.
+/// The result of a runtime operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
-    /// 127 if the program does not exist, 126 if it cannot be executed, 125 for anything else.
+    /// Returns 127 if the executable was not found, 126 if it cannot be executed, and 125 otherwise.
     pub fn exit_code(&self) -> i32 {
         match self {
             Error::NoProgram { .. } => 127,
@@ -231,7 +233,7 @@ impl Error {
         }
     }
 
-    /// The kernel's reason, if it was the kernel that refused.
+    /// Returns the errno if a system call caused the error.
     fn errno(&self) -> Option<i32> {
         match self {
             Error::Child(failure) => failure.errno,
@@ -242,29 +244,29 @@ impl Error {
     }
 }
 
-/// An error on its way to another process.
+/// A serializable error that can be sent to another process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
-    /// The whole chain of causes.
+    /// Error message, including all causes.
     pub message: String,
-    /// 127: the program does not exist. 126: it cannot be executed. 125: anything else.
+    /// Exit code: 127 if the executable was not found, 126 if it cannot be executed, and 125 otherwise.
     pub exit_code: i32,
-    /// The kernel's reason (errno(3)), if it was the kernel that refused.
+    /// The errno(3) value, if a system call caused the failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub errno: Option<i32>,
-    /// Whether it is [`Error::LeaseExpired`].
+    /// Whether the original error was [`Error::LeaseExpired`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lease_expired: bool,
 }
 
 impl Failure {
-    /// A failure in which the kernel has no part.
+    /// Creates a failure without an errno.
     pub fn new(message: impl Into<String>, exit_code: i32) -> Self {
         Self { message: message.into(), exit_code, errno: None, lease_expired: false }
     }
 
-    /// Whether the kernel gave one of these reasons.
+    /// Returns whether the errno is one of `reasons`.
     pub fn is_any(&self, reasons: &[Errno]) -> bool {
         reasons.iter().any(|reason| self.errno == Some(reason.raw_os_error()))
     }
@@ -281,7 +283,8 @@ impl From<&Error> for Failure {
     }
 }
 
-/// Other runtimes give only a text. crun ends it with the words of strerror(3), and runc with the same in lower case.
+/// Recovers the errno from an external runtime's error message. crun appends the strerror(3) text, and runc
+/// appends it in lower case.
 fn errno_of_message(message: &str) -> Option<i32> {
     let is_named = |part: &str, errno: i32| {
         part.trim().eq_ignore_ascii_case(&gantry_model::error::chain(&io::Error::from_raw_os_error(errno)))
@@ -289,7 +292,7 @@ fn errno_of_message(message: &str) -> Option<i32> {
     message.rsplit([':', ';']).find_map(|part| (1..=libc::EHWPOISON).find(|errno| is_named(part, *errno)))
 }
 
-/// How runc's and crun's words for a failed exec map to exit codes, as Docker does it.
+/// Maps an error message from runc or crun to an exit code, as Docker does.
 fn exit_code_of_message(message: &str) -> i32 {
     let message = message.to_lowercase();
     if message.contains("executable file not found")
@@ -306,9 +309,13 @@ fn exit_code_of_message(message: &str) -> i32 {
     }
 }
 
-/// Adds what was tried to an error of the kernel.
+/// Extension trait that adds the failed operation to a low-level error.
 pub trait Context<T> {
-    /// With these words.
+    /// Wraps the error with the operation returned by `words`, a verb phrase such as "open /proc".
+    ///
+    /// # Errors
+    ///
+    /// Returns the wrapped error if `self` is `Err`.
     fn context(self, words: impl FnOnce() -> String) -> Result<T>;
 }
 

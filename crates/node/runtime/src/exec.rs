@@ -1,5 +1,5 @@
-//! A further process in a running container. It joins the container's namespaces and cgroups, and becomes the
-//! program.
+//! Runs an additional process in a running container. The process joins the container's namespaces and
+//! cgroups, then executes its command.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -26,62 +26,66 @@ use crate::{
     state::Record,
 };
 
-/// A process that waits for its start.
+/// An exec process that has entered the container and is waiting to be started.
 #[derive(Debug)]
 pub struct ExecProcess {
-    /// The process.
+    /// PID and pidfd of the process.
     pub child: Child,
-    /// The way to it.
+    /// Synchronization channel to the process.
     pub channel: Channel,
-    /// Master of its terminal.
+    /// PTY master, if the process has a terminal.
     pub terminal: Option<OwnedFd>,
     /// The container's cgroup.
     pub group: Cgroup,
-    /// The agent of its filter.
+    /// Seccomp agent to notify, if the filter uses one.
     agent: Option<seccomp_agent::AgentConfig>,
     /// The container's state.
     state: State,
 }
 
-/// What is to be run.
+/// Parameters for [`enter`].
 pub struct Request<'a> {
-    /// The container.
+    /// State record of the target container.
     pub record: &'a Record,
-    /// What it was made from.
+    /// The spec that the container was created from.
     pub spec: &'a Spec,
-    /// The process.
+    /// The process to run.
     pub process: Process,
-    /// Standard descriptors.
+    /// Source of the process's standard streams.
     pub stdio: Stdio,
     /// Size of the terminal if the process does not specify it.
     pub console_size: Option<(u16, u16)>,
-    /// Descriptors after the third that the program keeps.
+    /// File descriptors that the process inherits in addition to stdio.
     pub inherited: InheritedFds,
-    /// Cgroups below those of the container.
+    /// Sub-cgroups of the container to place the process in.
     pub cgroups: SubGroups,
     /// What to do if the container is paused.
     pub when_paused: WhenPaused,
 }
 
-/// Whether a process may be made in a paused container.
+/// Behavior of exec when the container is paused.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum WhenPaused {
-    /// No.
+    /// Fail with an error.
     #[default]
     Refuse,
-    /// Yes; it goes on when the container does.
+    /// Create the process, which stays frozen until the container is resumed.
     Wait,
 }
 
-/// Existing cgroups below those of the container, as `exec --cgroup` names them.
+/// Existing sub-cgroups of the container, as given to `exec --cgroup`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SubGroups {
-    /// Controller (none for all) and path.
+    /// Pairs of controller (`None` for all controllers) and path.
     list: Vec<(Option<String>, String)>,
 }
 
 impl SubGroups {
-    /// From `[CONTROLLER[,CONTROLLER...]:]PATH`.
+    /// Parses arguments of the form `[CONTROLLER[,CONTROLLER...]:]PATH`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Usage`] if a path contains `..` or a controller appears twice.
     pub fn parse(arguments: &[String]) -> Result<SubGroups> {
         let mut list: Vec<(Option<String>, String)> = Vec::new();
         for argument in arguments {
@@ -99,7 +103,7 @@ impl SubGroups {
             for controller in controllers {
                 if list.iter().any(|(known, _)| *known == controller) {
                     return Err(Error::Usage(format!(
-                        "--cgroup {argument:?} is given twice for one controller"
+                        "--cgroup {argument:?} specifies the same controller twice"
                     )));
                 }
                 list.push((controller, path.to_owned()));
@@ -108,7 +112,7 @@ impl SubGroups {
         Ok(SubGroups { list })
     }
 
-    /// The groups of a process of the container.
+    /// Resolves the sub-cgroup paths relative to the container's cgroup.
     fn resolve(&self, group: &Cgroup, id: &str) -> Result<Cgroup> {
         let mut group = group.clone();
         for (controller, path) in &self.list {
@@ -120,7 +124,7 @@ impl SubGroups {
     }
 }
 
-/// Every kind that can be joined by a pidfd.
+/// Namespace types that can be joined through a pidfd.
 const KINDS: [Namespaces; 8] = [
     Namespaces::USER,
     Namespaces::MOUNT,
@@ -148,7 +152,12 @@ struct Job {
     proc: OwnedFd,
 }
 
-/// Enters the container, up to the point where only the start order is missing.
+/// Creates a process in the container and leaves it waiting for [`ExecProcess::start`].
+///
+/// # Errors
+///
+/// Fails if the container's state does not allow exec, the process spec is invalid, the namespaces or cgroups
+/// cannot be joined, or the executable is not found.
 pub fn enter(request: Request<'_>) -> Result<ExecProcess> {
     let Request { record, spec, mut process, stdio, console_size, inherited, cgroups, when_paused } = request;
     let id = record.id.as_str();
@@ -162,8 +171,8 @@ pub fn enter(request: Request<'_>) -> Result<ExecProcess> {
     let agent = seccomp_agent::AgentConfig::from_seccomp(seccomp)?;
     let join = differing_namespaces(record.pid);
     let group = cgroups.resolve(&group_of(record, &hierarchies)?, id)?;
-    // The kernel does not let an ordinary user move a process into a scope from outside. The user's own
-    // systemd may do it.
+    // An unprivileged user cannot move a process into a scope from outside it, but the user's systemd
+    // instance can.
     let mover =
         record.scope.as_ref().filter(|_| Privilege::current() != Privilege::Root && cgroups.list.is_empty());
     let priority = Priority::new(&process, spec.linux.as_ref())?;
@@ -191,7 +200,7 @@ pub fn enter(request: Request<'_>) -> Result<ExecProcess> {
     let entered =
         entered.and_then(|()| oom_score.map_or(Ok(()), |score| crate::init::set_oom_score(child.pid, score)));
     let ready = entered.and_then(|()| await_ready(&child, &channel, id)).and_then(|terminal| {
-        // As with a container's first process.
+        // A process in a user namespace cannot raise its rlimits, so set them from outside, as for init.
         limits_of.map_or(Ok(()), |process| Priority::new(&process, None)?.limit_other(child.pid))?;
         Ok(terminal)
     });
@@ -201,7 +210,7 @@ pub fn enter(request: Request<'_>) -> Result<ExecProcess> {
             Ok(ExecProcess { child, channel, terminal, group, agent, state })
         }
         Err(error) => {
-            // It may have ended by itself; either way it is gone after the wait.
+            // The process may have already exited. The wait reaps it either way.
             let _ = process::signal(child.pidfd.as_fd(), libc::SIGKILL);
             let _ = process::wait(child.pid, process::WaitMode::Block);
             Err(error)
@@ -209,7 +218,7 @@ pub fn enter(request: Request<'_>) -> Result<ExecProcess> {
     }
 }
 
-/// The container's first process and its record. Refused if nothing can run in the container.
+/// Returns a pidfd for the init process and the container's status. Fails if that status does not allow exec.
 fn open_container(
     record: &Record,
     hierarchies: &Hierarchies,
@@ -218,7 +227,7 @@ fn open_container(
     let group = record.group_in(hierarchies)?;
     let container = process::pidfd(record.pid);
     let status = record.status(&group);
-    // The pidfd was opened before the start time was compared: it is the right process or none.
+    // The pidfd was opened before the start time was checked, so it cannot refer to a reused PID.
     let may = match status {
         Status::Running | Status::Created => true,
         Status::Paused => when_paused == WhenPaused::Wait,
@@ -233,7 +242,7 @@ fn open_container(
     }
 }
 
-/// Refuses settings that are obviously wrong, before there is a process.
+/// Validates the process spec before forking, and defaults `cwd` to `/`.
 fn check(process: &mut Process) -> Result<()> {
     if process.args.is_empty() {
         return Err(Error::Config { field: "process.args".into(), problem: "is empty".into() });
@@ -247,17 +256,17 @@ fn check(process: &mut Process) -> Result<()> {
     plan::check_process(process)
 }
 
-/// The kinds of namespaces in which container and caller differ.
+/// Returns the namespace types that process `pid` does not share with the caller.
 fn differing_namespaces(pid: i32) -> Namespaces {
     let own = std::process::id().cast_signed();
     let differs = |kind: &Namespaces| namespace::inode(pid, *kind).ok() != namespace::inode(own, *kind).ok();
     KINDS.into_iter().filter(differs).fold(Namespaces::EMPTY, |all, kind| all | kind)
 }
 
-/// The cgroup of the container's first process, which may have been moved below the container's own.
+/// Returns the init process's current cgroup, which may be a descendant of the container's cgroup.
 fn group_of(record: &Record, hierarchies: &Hierarchies) -> Result<Cgroup> {
     if record.cgroup.is_empty() {
-        // Both stay where they are.
+        // The container has no cgroup, so the new process stays in the caller's.
         return Ok(Cgroup::default());
     }
     Cgroup::of_process(hierarchies, record.pid)
@@ -270,23 +279,24 @@ fn launch(job: Job, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child, Channel)> 
     let mut back = None;
     if job.join.contains(Namespaces::PID) {
         if Privilege::current() != Privilege::Root {
-            // A caller who is not root of the host could not join it from here, or could not return.
+            // Only host root can both join the PID namespace from here and switch back.
             return launch_inside(job, cgroup);
         }
         back = Some(namespace::open(std::path::Path::new("/proc/self/ns/pid")).context(words)?);
         namespace::join(&job.container, Namespaces::PID).context(|| "join the pid namespace".to_owned())?;
     }
     job.priority.set_initial_affinity()?;
-    // The container sees the new process from its first moment, so nothing of it may be readable there
+    // The new process is immediately visible inside the container, so it must already be non-dumpable
     // (CVE-2016-9962).
-    process::hide_from_ptrace().context(|| "hide from ptrace".to_owned())?;
+    process::hide_from_ptrace().context(|| "make the process non-dumpable".to_owned())?;
     let cloned = process::clone(Namespaces::EMPTY, cgroup);
     if let Ok(Cloned::Child) = cloned {
         drop(ours);
         run(job, &theirs);
     }
     if let Some(own) = back {
-        namespace::join(&own, Namespaces::PID).context(|| "return to the own pid namespace".to_owned())?;
+        namespace::join(&own, Namespaces::PID)
+            .context(|| "return to the original PID namespace".to_owned())?;
     }
     match cloned.context(words)? {
         Cloned::Parent(child) => Ok((child, ours)),
@@ -294,15 +304,15 @@ fn launch(job: Job, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child, Channel)> 
     }
 }
 
-/// As [`launch`], with a stage: an ordinary user has rights over the other namespaces only inside the
-/// container's user namespace.
+/// Creates the process like [`launch`], but through an intermediate process. An unprivileged user can join
+/// the other namespaces only from inside the container's user namespace.
 fn launch_inside(mut job: Job, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child, Channel)> {
     let words = || "create a process in the container".to_owned();
     let (ours, theirs) = Channel::pair().context(words)?;
     job.priority.set_initial_affinity()?;
     let child = stage::enter(cgroup, || {
-        process::hide_from_ptrace().context(|| "hide from ptrace".to_owned())?;
-        // While the host's paths are in sight.
+        process::hide_from_ptrace().context(|| "make the process non-dumpable".to_owned())?;
+        // Join the cgroups while the host's file system is still visible.
         let group = std::mem::take(&mut job.group);
         group.join_v1().map_err(|source| Error::Cgroup { id: "the container".to_owned(), source })?;
         namespace::join(&job.container, job.join).context(|| "join the container's namespaces".to_owned())?;
@@ -319,17 +329,17 @@ fn launch_inside(mut job: Job, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child,
 }
 
 fn await_ready(child: &Child, channel: &Channel, id: &str) -> Result<Option<OwnedFd>> {
-    match channel.next().context(|| "listen to the process".to_owned())? {
+    match channel.next().context(|| "receive a message from the process".to_owned())? {
         Some(FromInit::Ready(terminal)) => Ok(terminal),
         Some(FromInit::Failed(failure)) => Err(Error::Child(failure)),
         _ => Err(Error::EntrantGone { id: id.to_owned(), how: launch::how_it_ended(child) }),
     }
 }
 
-/// Runs the new process; never returns.
+/// Runs in the new process until execve(2). On failure, reports the error and exits.
 fn run(job: Job, channel: &Channel) -> ! {
     let Err(error) = become_program(job, channel) else { process::exit_now(1) };
-    // If the runtime is gone, there is nobody to tell.
+    // Reporting fails only if the runtime has exited.
     let _ = channel.report(&FromInit::Failed((&error).into()));
     process::exit_now(1)
 }
@@ -354,8 +364,8 @@ fn become_program(job: Job, channel: &Channel) -> Result<()> {
     let program = identity::Program::prepare(&job.process, job.inherited)?;
     let (master, slave) =
         terminal.map_or((None, None), |terminal| (Some(terminal.master), Some(terminal.slave)));
-    channel.report(&FromInit::Ready(master)).context(|| "report that it is ready".to_owned())?;
-    channel.expect(ToInit::Start).context(|| "wait for the start".to_owned())?;
+    channel.report(&FromInit::Ready(master)).context(|| "report readiness".to_owned())?;
+    channel.expect(ToInit::Start).context(|| "wait for the start request".to_owned())?;
     if !job.in_user_namespace {
         job.priority.limit()?;
     }
@@ -378,7 +388,7 @@ fn become_program(job: Job, channel: &Channel) -> Result<()> {
 fn open_terminal() -> Result<Terminal> {
     let words = || "open a terminal".to_owned();
     let root = Root::open("/").context(words)?;
-    // DEVPTS_SUPER_MAGIC of linux/magic.h.
+    // DEVPTS_SUPER_MAGIC from linux/magic.h.
     let is_devpts = |fd: &OwnedFd| rustix::fs::fstatfs(fd).is_ok_and(|stat| stat.f_type == 0x1cd1);
     match root.open_path("/dev/pts", Links::Follow).ok().filter(is_devpts) {
         Some(devpts) => Terminal::open_in(devpts.as_fd()).context(words),
@@ -390,14 +400,19 @@ fn open_terminal() -> Result<Terminal> {
 }
 
 impl ExecProcess {
-    /// Ends a process whose program has not started.
+    /// Kills and reaps a process that has not been started.
     pub fn undo(&self) {
-        // It may have ended by itself; either way it is gone after the wait.
+        // The process may have already exited. The wait reaps it either way.
         let _ = process::signal(self.child.pidfd.as_fd(), libc::SIGKILL);
         let _ = process::wait(self.child.pid, process::WaitMode::Block);
     }
 
-    /// Lets the program run, and waits until it does.
+    /// Starts the process and waits until it has called execve(2).
+    ///
+    /// # Errors
+    ///
+    /// Fails if the seccomp agent is unreachable, the process has exited, or its final setup or execve(2)
+    /// fails.
     pub fn start(&self) -> Result<()> {
         let (pid, state) = (self.child.pid, self.state.clone());
         let agent = self.agent.as_ref().map(|site| site.connect(pid, state)).transpose()?;

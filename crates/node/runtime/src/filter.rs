@@ -1,4 +1,4 @@
-//! From `linux.seccomp` of the specification to a loadable filter.
+//! Compiles the spec's `linux.seccomp` section into a BPF filter.
 
 use gantry_linux::seccomp::{Action, Architecture, Comparison, Condition, LoadFlags, Policy, Program, Rule};
 
@@ -8,7 +8,7 @@ use crate::{
     seccomp_agent,
 };
 
-/// The names of config-linux.md, seccomp.
+/// Architecture names from config-linux.md, "Seccomp".
 #[rustfmt::skip]
 const KNOWN_ARCHITECTURES: &[&str] = &[
     "SCMP_ARCH_X86", "SCMP_ARCH_X86_64", "SCMP_ARCH_X32", "SCMP_ARCH_ARM", "SCMP_ARCH_AARCH64", "SCMP_ARCH_MIPS", "SCMP_ARCH_MIPS64",
@@ -17,18 +17,23 @@ const KNOWN_ARCHITECTURES: &[&str] = &[
     "SCMP_ARCH_LOONGARCH64", "SCMP_ARCH_M68K", "SCMP_ARCH_SH", "SCMP_ARCH_SHEB",
 ];
 
-/// A compiled filter and how it is to be loaded.
+/// A compiled seccomp filter and its load options.
 #[derive(Debug)]
 pub struct Filter {
-    /// The program.
+    /// The compiled BPF program.
     pub program: Program,
-    /// Flags.
+    /// Flags passed to seccomp(2).
     pub flags: LoadFlags,
-    /// Whether it asks an agent.
+    /// Whether the filter sends notifications to a seccomp agent.
     pub listens: bool,
 }
 
-/// Compiles a filter.
+/// Compiles a seccomp profile.
+///
+/// # Errors
+///
+/// Returns [`Error::Config`] for an unknown architecture or flag or an invalid agent configuration, and
+/// [`Error::Seccomp`] if the rules cannot be compiled.
 pub fn compile(seccomp: &Seccomp) -> Result<Filter> {
     let policy = policy(seccomp)?;
     let listens = seccomp_agent::AgentConfig::from_seccomp(Some(seccomp))?.is_some();
@@ -43,16 +48,16 @@ fn unsupported(field: &str, problem: &str) -> Error {
 
 fn load_flags(seccomp: &Seccomp, listens: bool) -> Result<LoadFlags> {
     let mut flags = LoadFlags::default();
-    // Without the flags field, runc leaves speculation on, as kernels since 5.16 do anyway.
+    // When `flags` is absent, runc allows speculation, which is also the kernel's default since Linux 5.16.
     let default = ["SECCOMP_FILTER_FLAG_SPEC_ALLOW".to_owned()];
     for name in seccomp.flags.as_deref().unwrap_or(&default) {
-        // This flag is about waiting for a listener. The kernel refuses it without one.
+        // The kernel rejects this flag unless the filter has a listener.
         if name == "SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV" && !listens {
             continue;
         }
         flags = flags
             .with_name(name)
-            .ok_or_else(|| unsupported("linux.seccomp.flags", &format!("unknown {name}")))?;
+            .ok_or_else(|| unsupported("linux.seccomp.flags", &format!("unknown flag {name}")))?;
     }
     Ok(flags)
 }
@@ -64,7 +69,7 @@ fn policy(seccomp: &Seccomp) -> Result<Policy> {
         if !KNOWN_ARCHITECTURES.contains(&name.as_str()) {
             return Err(unsupported("linux.seccomp.architectures", &format!("{name:?} is unknown")));
         }
-        // A program for an architecture without a table cannot run here.
+        // Skip architectures without a syscall table, since their binaries cannot run on this host.
         architectures.extend(Architecture::from_name(name));
     }
     architectures.sort_unstable();
@@ -76,7 +81,8 @@ fn policy(seccomp: &Seccomp) -> Result<Policy> {
     Ok(Policy { default, architectures, rules })
 }
 
-/// Conditions on different arguments must all hold. Several on one argument are alternatives, as in runc.
+/// Appends the filter rules for one spec rule. As in runc, conditions are ANDed, unless an argument appears
+/// more than once, in which case they are ORed.
 fn push_rules(rules: &mut Vec<Rule>, rule: &SyscallRule, action: Action) -> Result<()> {
     let conditions = rule.args.iter().map(condition).collect::<Result<Vec<_>>>()?;
     let repeated = conditions
@@ -113,7 +119,7 @@ fn condition(arg: &SyscallArg) -> Result<Condition> {
 }
 
 fn action(action: SeccompAction, number: Option<u32>) -> Action {
-    // The specification says EPERM if no number is given.
+    // The OCI spec defaults to EPERM.
     let number = number.and_then(|number| u16::try_from(number).ok()).unwrap_or(1);
     match action {
         SeccompAction::Kill | SeccompAction::KillThread => Action::KillThread,

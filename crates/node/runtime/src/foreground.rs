@@ -1,5 +1,4 @@
-//! Staying with a process in the foreground: it gets our signals, its terminal is joined to ours, and we end
-//! with it.
+//! Foreground mode: forwards signals to a container process, relays its terminal and waits for it to exit.
 
 use std::{
     io,
@@ -20,9 +19,8 @@ use crate::{
     notify::Notify,
 };
 
-/// Signals that are not passed on: those that cannot be caught, those that the kernel sends because of a
-/// fault of this process itself, those of job control and of its own children and sockets, and the two of the
-/// C library.
+/// Signals that are not forwarded: uncatchable signals, synchronous faults, job control signals, signals
+/// about this process's own children and sockets, and the two reserved by libc.
 const UNFORWARDED_SIGNALS: [i32; 17] = [
     libc::SIGKILL,
     libc::SIGSTOP,
@@ -43,43 +41,57 @@ const UNFORWARDED_SIGNALS: [i32; 17] = [
     33,
 ];
 
-/// Catches the signals. Call this before the process is started, so that none is lost.
+/// Redirects the forwarded signals to a signalfd. Call this before starting the process so that no signal is
+/// lost.
+///
+/// # Errors
+///
+/// Fails if the signals cannot be blocked or the signalfd cannot be created.
 pub fn take_signals() -> Result<SignalFd> {
     let passed_on: Vec<i32> = (1..=64).filter(|signal| !UNFORWARDED_SIGNALS.contains(signal)).collect();
-    SignalFd::new(&passed_on).context(|| "take signals over".to_owned())
+    SignalFd::new(&passed_on).context(|| "set up signal handling".to_owned())
 }
 
-/// Keeps the container's terminal from turning each `\n` into `\r\n` when its output goes to a file or a
-/// pipe. Call this before the program prints.
+/// Disables the PTY's translation of `\n` to `\r\n` if stdout is not a terminal. Call this before the process
+/// writes any output.
+///
+/// # Errors
+///
+/// Fails if the terminal attributes cannot be read or set.
 pub fn plain_lines(master: &OwnedFd) -> Result<()> {
     if termios::isatty(rustix::stdio::stdout()) {
         return Ok(());
     }
-    let words = || "set the terminal up".to_owned();
+    let words = || "set up the terminal".to_owned();
     let mut modes = termios::tcgetattr(master).context(words)?;
     modes.output_modes.remove(OutputModes::ONLCR);
     termios::tcsetattr(master, OptionalActions::Now, &modes).context(words)
 }
 
-/// Stays until the process has ended.
+/// Forwards signals, terminal I/O and readiness notifications until `child` exits, and returns its exit
+/// status.
+///
+/// # Errors
+///
+/// Fails if the terminal cannot be configured, polling fails, or the child has already been reaped.
 pub fn supervise(
     child: &Child,
     signals: &SignalFd,
     master: Option<OwnedFd>,
     notify: Option<Notify>,
 ) -> Result<Termination> {
-    let relay = master.map(Relay::new).transpose().context(|| "set the terminal up".to_owned())?;
+    let relay = master.map(Relay::new).transpose().context(|| "set up the terminal".to_owned())?;
     let ended = watch(child, signals, relay, notify).context(|| format!("watch process {}", child.pid))?;
-    ended.ok_or(Error::ChildGone { during: "its run", how: "it was reaped by another".into() })
+    ended.ok_or(Error::ChildGone { during: "execution", how: "already reaped".into() })
 }
 
-/// What has happened.
+/// The source of a poll wakeup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Event {
     Signal,
     End,
     Notified,
-    /// The terminal, ours or the container's.
+    /// Stdin, stdout or the container's PTY is ready.
     Terminal,
 }
 
@@ -115,7 +127,7 @@ fn watch(
     }
 }
 
-/// Waits until something happens.
+/// Blocks until a file descriptor is ready. Returns no events if interrupted.
 fn wait(
     child: &Child,
     signals: &SignalFd,
@@ -135,8 +147,7 @@ fn wait(
         let mut of_master = PollFlags::empty();
         of_master.set(PollFlags::IN, relay.output.wants());
         of_master.set(PollFlags::OUT, relay.input.has());
-        // Without this, poll would report again and again that the other side has gone, although nobody waits
-        // for this master.
+        // poll reports a hangup even when no events are requested, which would cause a busy loop.
         if !of_master.is_empty() {
             fds.push((Event::Terminal, PollFd::new(&relay.master, of_master)));
         }
@@ -162,15 +173,14 @@ fn wait(
 
 fn pass_on(signal: i32, child: &Child, relay: Option<&Relay>) {
     match relay {
-        // The terminal itself tells its foreground process about the new size.
+        // Resizing the PTY sends SIGWINCH to its foreground process group.
         Some(relay) if signal == libc::SIGWINCH => relay.follow_size(),
-        // It may have ended meanwhile.
+        // The process may have already exited.
         _ => drop(process::signal(child.pidfd.as_fd(), signal)),
     }
 }
 
-/// One direction between our terminal and the container's: the bytes that are read but not yet written, and
-/// whether more may come.
+/// Buffered data and EOF state for one direction of the terminal relay.
 struct Stream {
     waiting: Vec<u8>,
     open: bool,
@@ -181,17 +191,17 @@ impl Stream {
         Stream { waiting: Vec::new(), open: true }
     }
 
-    /// Whether there is something to write.
+    /// Returns whether there is buffered data to write.
     fn has(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Whether something is to be read.
+    /// Returns whether the stream is ready for more input.
     fn wants(&self) -> bool {
         self.open && self.waiting.is_empty()
     }
 
-    /// Reads once. The end of a terminal's master is an error.
+    /// Performs one read. Errors count as EOF, because that is how a PTY master reports a hangup.
     fn read(&mut self, from: BorrowedFd<'_>) {
         let mut buffer = [0_u8; 16 * 1024];
         match rustix::io::read(from, &mut buffer) {
@@ -202,7 +212,8 @@ impl Stream {
         }
     }
 
-    /// Writes once, at most as much as a pipe with room accepts at once (PIPE_BUF of pipe(7)).
+    /// Performs one write of at most `PIPE_BUF` bytes, which a writable pipe accepts without blocking
+    /// (pipe(7)).
     fn write(&mut self, to: BorrowedFd<'_>) -> rustix::io::Result<()> {
         let next = &self.waiting[..self.waiting.len().min(4096)];
         match rustix::io::write(to, next) {
@@ -216,16 +227,16 @@ impl Stream {
     }
 }
 
-/// Whether it can be read or written at once. The end counts too.
+/// Returns whether `fd` is ready for `flags` or has been hung up, without blocking.
 fn is_ready(fd: BorrowedFd<'_>, flags: PollFlags) -> bool {
     let now = Timespec { tv_sec: 0, tv_nsec: 0 };
     poll(&mut [PollFd::from_borrowed_fd(fd, flags)], Some(&now)).is_ok_and(|count| count > 0)
 }
 
-/// Our own terminal, in raw mode while it is joined to the container's.
+/// Relays data between stdio and the container's PTY, keeping the local terminal in raw mode.
 ///
-/// Neither direction waits for the other. A program that does not read its input until its output was taken
-/// must not block both.
+/// The two directions are independent, so a process that will not read input until its output is consumed
+/// cannot deadlock the relay.
 struct Relay {
     master: OwnedFd,
     before: Option<Termios>,
@@ -235,7 +246,7 @@ struct Relay {
 
 impl Relay {
     fn new(master: OwnedFd) -> io::Result<Relay> {
-        // This process is the only one that has the master open.
+        // Non-blocking mode is safe because no other process has the master open.
         rustix::io::ioctl_fionbio(&master, true)?;
         let stdin = rustix::stdio::stdin();
         let before = termios::isatty(stdin).then(|| termios::tcgetattr(stdin)).transpose()?;
@@ -249,14 +260,14 @@ impl Relay {
         Ok(relay)
     }
 
-    /// Moves what can be moved.
+    /// Copies data in both directions without blocking.
     fn go_on(&mut self) {
         let (stdin, stdout) = (rustix::stdio::stdin(), rustix::stdio::stdout());
         if self.output.wants() && is_ready(self.master.as_fd(), PollFlags::IN) {
             self.output.read(self.master.as_fd());
         }
         if self.output.has() && is_ready(stdout, PollFlags::OUT) && self.output.write(stdout).is_err() {
-            // Nobody reads it any more. Its output is dropped, so that the program does not hang.
+            // Stdout is closed. Discard the output so that the container does not block.
             self.output.waiting.clear();
         }
         if self.input.wants() && is_ready(stdin, PollFlags::IN) {
@@ -272,14 +283,14 @@ impl Relay {
         self.input.waiting.clear();
     }
 
-    /// Whether everything that was printed has been passed on.
+    /// Returns whether the container's output has reached EOF and been fully forwarded.
     fn is_drained(&self) -> bool {
         !self.output.open && !self.output.has()
     }
 
     fn follow_size(&self) {
         if let Ok(size) = termios::tcgetwinsize(rustix::stdio::stdin()) {
-            // A terminal that is gone has no size.
+            // The PTY may already be closed.
             let _ = terminal::resize(&self.master, size.ws_row, size.ws_col);
         }
     }
@@ -288,7 +299,7 @@ impl Relay {
 impl Drop for Relay {
     fn drop(&mut self) {
         if let Some(before) = &self.before {
-            // If the terminal is gone, there is nobody to tell.
+            // The terminal may already be closed.
             let _ = termios::tcsetattr(rustix::stdio::stdin(), OptionalActions::Now, before);
         }
     }

@@ -1,4 +1,4 @@
-//! Hooks: programs that run at points of a container's life, with its state on their standard input.
+//! OCI lifecycle hooks. Each hook receives the container's state on stdin.
 
 use std::{
     io::{self, Seek, Write},
@@ -19,7 +19,11 @@ use crate::{
     oci::{Hook, Hooks, State},
 };
 
-/// Refuses hooks that could never run.
+/// Validates the hook configuration.
+///
+/// # Errors
+///
+/// Returns [`Error::Config`] if a hook has a relative path or a timeout of zero.
 pub fn check(hooks: &Hooks) -> Result<()> {
     let points = [
         ("hooks.prestart", &hooks.prestart),
@@ -42,13 +46,20 @@ pub fn check(hooks: &Hooks) -> Result<()> {
     Ok(())
 }
 
-/// Runs hooks in order. The first failure ends this.
+/// Runs hooks in order, stopping at the first failure.
+///
+/// # Errors
+///
+/// Returns [`Error::Hook`] if a hook cannot be started, exits unsuccessfully or times out.
 pub fn run(point: &'static str, hooks: &[Hook], state: &State) -> Result<()> {
     hooks.iter().try_for_each(|hook| run_one(point, hook, state, &[]))
 }
 
-/// As [`run`], for hooks that run like the container's own process. A hook without variables gets those of
-/// the process.
+/// Runs hooks inside the container, like [`run`]. A hook without its own environment gets `env`.
+///
+/// # Errors
+///
+/// Returns [`Error::Hook`] if a hook cannot be started, exits unsuccessfully or times out.
 pub fn run_inside(point: &'static str, hooks: &[Hook], state: &State, env: &[String]) -> Result<()> {
     hooks.iter().try_for_each(|hook| run_one(point, hook, state, env))
 }
@@ -76,7 +87,7 @@ fn run_one(point: &'static str, hook: &Hook, state: &State, env: &[String]) -> R
     let mut stderr = Vec::new();
     let ended = supervise(&mut child, deadline, &mut stderr);
     if !matches!(ended, Ok(Some(_))) {
-        // It is our child and not reaped yet, so the kill reaches the right process.
+        // The child has not been reaped, so its PID cannot have been reused.
         let _ = child.kill();
         let _ = child.wait();
     }
@@ -90,12 +101,12 @@ fn run_one(point: &'static str, hook: &Hook, state: &State, env: &[String]) -> R
         Some(status) => Err(fail(with_words(status.to_string()))),
         None => {
             let seconds = hook.timeout.unwrap_or_default();
-            Err(fail(with_words(format!("did not end within {seconds} s"))))
+            Err(fail(with_words(format!("timed out after {seconds}s"))))
         }
     }
 }
 
-/// The state is passed as a file, so nobody waits if a hook does not read it.
+/// Writes the state to a memfd. Unlike a pipe, this cannot block if the hook ignores its stdin.
 fn state_file(state: &State) -> io::Result<Stdio> {
     let fd = rustix::fs::memfd_create("state", MemfdFlags::CLOEXEC)?;
     let mut file = std::fs::File::from(fd);
@@ -104,11 +115,11 @@ fn state_file(state: &State) -> io::Result<Stdio> {
     Ok(Stdio::from(file))
 }
 
-/// How much of a hook's standard error is shown.
+/// Maximum number of bytes of a hook's stderr to include in an error.
 const MAX_STDERR_LEN: usize = 4096;
 
-/// Waits for the end, and collects what the hook writes meanwhile; none at the deadline. Does not wait for
-/// the output of processes that the hook leaves behind.
+/// Collects the hook's stderr until it exits. Returns `None` on timeout. Does not wait for output from the
+/// hook's background processes.
 fn supervise(
     child: &mut Child,
     deadline: Option<Instant>,
@@ -145,13 +156,13 @@ fn supervise(
     }
 }
 
-/// Reads what is there; false at the end.
+/// Reads all available stderr output. Returns `false` at EOF.
 fn read_stderr(stderr: &OwnedFd, shown: &mut Vec<u8>) -> bool {
     let mut buffer = [0_u8; MAX_STDERR_LEN];
     loop {
         match rustix::io::read(stderr, &mut buffer) {
             Ok(0) => return false,
-            // The rest is read and dropped, so that the hook is not blocked.
+            // Discard the excess but keep reading, so that the hook does not block.
             Ok(length) => shown.extend(&buffer[..length.min(MAX_STDERR_LEN - shown.len())]),
             Err(rustix::io::Errno::INTR) => {}
             Err(rustix::io::Errno::AGAIN) => return true,

@@ -1,5 +1,5 @@
-//! Id maps of user namespaces. A privileged runtime writes them itself; for an ordinary user, newuidmap(1)
-//! does it. Also user namespaces that exist only to carry maps for mounts.
+//! UID and GID mappings for user namespaces and ID-mapped mounts. A privileged runtime writes them directly,
+//! and a rootless one uses newuidmap(1).
 
 use std::{
     os::fd::{AsFd, OwnedFd},
@@ -18,17 +18,21 @@ use crate::{
     privilege::Privilege,
 };
 
-/// Id maps of a user namespace: uids, then gids.
+/// The UID and GID mappings of a user namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct IdMaps {
-    /// Users.
+    /// Ranges for `uid_map`.
     pub uids: Vec<IdRange>,
-    /// Groups.
+    /// Ranges for `gid_map`.
     pub gids: Vec<IdRange>,
 }
 
 impl IdMaps {
-    /// From a configuration. Both users and groups need a range, and no range may be empty.
+    /// Converts mappings from the spec. `field` is the config path to use in errors.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Config`] if either list is empty or a range has size 0.
     pub fn new(field: &str, uids: &[IdMapping], gids: &[IdMapping]) -> Result<IdMaps> {
         let ranges = |which: &str, maps: &[IdMapping]| {
             let invalid = |problem: &str| Error::Config {
@@ -36,7 +40,7 @@ impl IdMaps {
                 problem: problem.to_owned(),
             };
             if maps.is_empty() {
-                return Err(invalid("is missing: both maps are needed"));
+                return Err(invalid("is missing: both UID and GID mappings are required"));
             }
             if maps.iter().any(|map| map.size == 0) {
                 return Err(invalid("has a range of size 0"));
@@ -47,24 +51,30 @@ impl IdMaps {
     }
 }
 
-/// Writes the maps of the new user namespace of a process.
+/// Writes the ID mappings for the new user namespace of process `pid`.
+///
+/// # Errors
+///
+/// Fails if the kernel rejects the mappings, or if `newuidmap` or `newgidmap` is needed but is missing or
+/// fails.
 pub fn write(pid: i32, maps: &IdMaps) -> Result<()> {
-    let words = || "write the id mappings".to_owned();
+    let words = || "write the ID mappings".to_owned();
     if Privilege::current() != Privilege::User {
         return namespace::write_id_maps(pid, &maps.uids, &maps.gids).context(words);
     }
-    // The kernel lets every user map exactly himself (user_namespaces(7)).
+    // Mapping only one's own IDs requires no privileges (user_namespaces(7)).
     let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
     let only = |ranges: &[IdRange], own: u32| matches!(ranges, [(_, outside, 1)] if *outside == own);
     if only(&maps.uids, uid) && only(&maps.gids, gid) {
-        namespace::deny_setgroups(pid).context(|| "forbid setgroups in the user namespace".to_owned())?;
+        namespace::deny_setgroups(pid).context(|| "disable setgroups in the user namespace".to_owned())?;
         return namespace::write_id_maps(pid, &maps.uids, &maps.gids).context(words);
     }
     by_program("newuidmap", pid, &maps.uids)?;
     by_program("newgidmap", pid, &maps.gids)
 }
 
-/// Calls the program that has the right to write them, within the ranges in /etc/subuid and /etc/subgid.
+/// Writes the mappings with `newuidmap` or `newgidmap`, which allow the ranges in /etc/subuid and
+/// /etc/subgid.
 fn by_program(program: &'static str, pid: i32, ranges: &[IdRange]) -> Result<()> {
     let mut command = Command::new(program);
     command.arg(pid.to_string());
@@ -76,7 +86,7 @@ fn by_program(program: &'static str, pid: i32, ranges: &[IdRange]) -> Result<()>
             return Err(Error::Config {
                 field: "linux.uidMappings".into(),
                 problem: format!(
-                    "{program} is needed to map more than the user itself, and is not in PATH (Debian package uidmap)"
+                    "{program} is required to map additional IDs but is not in PATH (Debian package uidmap)"
                 ),
             });
         }
@@ -92,14 +102,18 @@ fn by_program(program: &'static str, pid: i32, ranges: &[IdRange]) -> Result<()>
     })
 }
 
-/// User namespaces that carry maps, one for each different pair.
+/// User namespaces for ID-mapped mounts, one per distinct set of mappings.
 #[derive(Debug, Default)]
 pub struct Cache {
     made: Vec<(IdMaps, OwnedFd)>,
 }
 
 impl Cache {
-    /// The namespace with these maps.
+    /// Returns a user namespace with these mappings, creating it on first use.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the namespace cannot be created or the mappings are rejected.
     pub fn namespace_with(&mut self, maps: &IdMaps) -> Result<&OwnedFd> {
         let known = self.made.iter().position(|(known, _)| known == maps);
         let index = match known {
@@ -113,14 +127,15 @@ impl Cache {
     }
 }
 
-/// A descriptor keeps a user namespace alive after the process for which it was made has ended.
+/// Creates a user namespace with a short-lived child process. The returned file descriptor keeps the
+/// namespace alive.
 fn make(maps: &IdMaps) -> Result<OwnedFd> {
-    let words = || "create a user namespace for an id-mapped mount".to_owned();
+    let words = || "create a user namespace for an ID-mapped mount".to_owned();
     let (ours, theirs) = Channel::pair().context(words)?;
     let child = match process::clone(Namespaces::USER, None).context(words)? {
         Cloned::Child => {
             drop(ours);
-            // The process only waits for the end of the connection, and ignores any data.
+            // Block until the parent kills this process or closes the channel.
             let _ = theirs.expect(ToInit::Start);
             process::exit_now(0);
         }
@@ -128,7 +143,7 @@ fn make(maps: &IdMaps) -> Result<OwnedFd> {
     };
     let made = write(child.pid, maps)
         .and_then(|()| namespace::of_process(child.pid, Namespaces::USER).context(words));
-    // It may have ended by itself; either way it is gone after the wait.
+    // The process may have already exited. The wait reaps it either way.
     let _ = process::signal(child.pidfd.as_fd(), libc::SIGKILL);
     let _ = process::wait(child.pid, WaitMode::Block);
     made

@@ -1,44 +1,49 @@
-//! Descriptors beyond the standard ones that a program inherits: sockets of activation, then those of
-//! `--preserve-fds`.
+//! File descriptors that a container inherits in addition to stdio: activation sockets, followed by those
+//! from `--preserve-fds`.
 
 use std::{fs, io};
 
 use crate::error::{Error, Result};
 
-/// How many there are, from descriptor 3 on.
+/// Counts of inherited file descriptors, which are numbered consecutively from 3.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct InheritedFds {
-    /// Sockets with which the caller of the runtime activates the container (sd_listen_fds(3)).
+    /// Number of socket activation file descriptors (sd_listen_fds(3)).
     sockets: u16,
-    /// Others.
+    /// Number of file descriptors from `--preserve-fds`.
     others: u16,
 }
 
 impl InheritedFds {
-    /// The descriptors that this process got: the sockets, and this many after them. Each must be open.
+    /// Claims this process's activation sockets and the `others` file descriptors that follow them.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Usage`] if any of them was not inherited from the caller.
     pub fn take(others: u16) -> Result<InheritedFds> {
         let inherited = InheritedFds { sockets: activation(), others };
         for number in 3..3 + inherited.count() {
             if !is_open(number) {
                 return Err(Error::Usage(format!(
-                    "descriptor {number} is to be preserved (--preserve-fds {others}), but it is not open"
+                    "cannot preserve file descriptor {number} (--preserve-fds {others}): it is not open"
                 )));
             }
         }
         Ok(inherited)
     }
 
-    /// So many sockets that a monitor got from its engine.
+    /// Creates the set for a monitor that inherited `sockets` listening sockets from the engine.
     pub fn sockets(sockets: u16) -> InheritedFds {
         InheritedFds { sockets, others: 0 }
     }
 
-    /// How many descriptors there are after the third.
+    /// Returns the number of inherited file descriptors, excluding stdio.
     pub fn count(self) -> i32 {
         i32::from(self.sockets) + i32::from(self.others)
     }
 
-    /// The variables that describe the sockets. The process that calls this becomes the program.
+    /// Appends the `LISTEN_*` variables to `env`. Call this in the process that will exec, so that
+    /// `LISTEN_PID` is correct.
     pub fn add_listen_env(self, env: &mut Vec<String>) {
         if self.sockets > 0 {
             env.push(format!("LISTEN_FDS={}", self.sockets));
@@ -50,14 +55,15 @@ impl InheritedFds {
     }
 }
 
-/// LISTEN_FDS, if LISTEN_PID says that it is meant for this process.
+/// Returns `LISTEN_FDS` if `LISTEN_PID` matches this process, and 0 otherwise.
 pub(crate) fn activation() -> u16 {
     let number = |name: &str| std::env::var(name).ok()?.parse::<u32>().ok();
     let ours = number("LISTEN_PID") == Some(std::process::id());
     number("LISTEN_FDS").filter(|_| ours).and_then(|count| u16::try_from(count).ok()).unwrap_or(0)
 }
 
-/// A descriptor that this program has opened closes at an exec, so it was not inherited.
+/// Returns whether the file descriptor was inherited. Those opened by the runtime itself have `O_CLOEXEC`
+/// set.
 fn is_open(number: i32) -> bool {
     let info: io::Result<String> = fs::read_to_string(format!("/proc/self/fdinfo/{number}"));
     let flags = info.ok().and_then(|text| {

@@ -1,14 +1,14 @@
-//! The first process of a container, from its clone to its exec: it carries out a [`Plan`] and decides nothing.
+//! The container's init process, from clone to execve(2). It executes a precomputed [`Plan`].
 //!
 //! ```text
-//! runtime                              first process
-//!   │ ids mapped (user namespace) ───►   join namespaces, attach root, mount
-//!   │ cgroups ready ─────────────────►   join cgroups, show them, devices, masks
-//!   │ ◄─────────────── await hooks       (only when there are hooks)
-//!   │ hooks done ────────────────────►   pivot_root, sysctls, find the program
+//! runtime                              init process
+//!   │ IDs mapped (user namespace) ───►   join namespaces, attach rootfs, mount
+//!   │ cgroups ready ─────────────────►   join and mount cgroups, devices, sysctls
+//!   │ ◄─────────────── await hooks       (only if there are hooks)
+//!   │ hooks done ────────────────────►   mask paths, pivot_root, find the executable
 //!   │ ◄─────────────── ready (terminal)
-//!   │ start ─────────────────────────►   user, capabilities, filter, startContainer hooks, exec
-//!   │ ◄─────────────── end of file = the program runs; or failed
+//!   │ start ─────────────────────────►   user, capabilities, seccomp, startContainer hooks, exec
+//!   │ ◄─────────────── EOF (exec succeeded) or failed
 //! ```
 
 mod cgroups;
@@ -43,31 +43,29 @@ use crate::{
 };
 use rootfs::Rootfs;
 
-/// Runs the first process; never returns.
+/// Sets up the container and executes its command. On failure, reports the error and exits.
 pub fn run(mut plan: Plan, channel: Channel) -> ! {
     let prepared = match prepare(&mut plan, &channel) {
         Ok(prepared) => prepared,
         Err(error) => fail(&channel, &error),
     };
     let (terminal, ready) = prepared;
-    // A filter that asks an agent is in force before the start, as with runc: the caller that creates the
-    // container connects it to the agent.
+    // As in runc, a seccomp filter with a listener is installed before `start`, so that `create` can pass the
+    // listener to the agent.
     let early = plan.filter.as_ref().is_some_and(|filter| filter.listens);
     if early && let Err(error) = finalize_process(&plan, &ready, &channel) {
         fail(&channel, &error);
     }
-    // Until the program runs, a signal to the container ends this process.
-    if let Err(error) = process::end_on_signals().context(|| "take signals over".to_owned()) {
+    // Let signals terminate a container that has been created but not started.
+    if let Err(error) = process::end_on_signals().context(|| "set up signal handling".to_owned()) {
         fail(&channel, &error);
     }
-    if let Err(error) =
-        channel.report(&FromInit::Ready(terminal)).context(|| "report that it is ready".to_owned())
-    {
+    if let Err(error) = channel.report(&FromInit::Ready(terminal)).context(|| "report readiness".to_owned()) {
         fail(&channel, &error);
     }
     let starter = match await_start(&plan.gate, channel) {
         Ok(starter) => starter,
-        // Nobody is left who could be told.
+        // There is no connection left to report the error on.
         Err(_) => process::exit_now(1),
     };
     let error = start(&plan, &ready, &starter);
@@ -75,12 +73,12 @@ pub fn run(mut plan: Plan, channel: Channel) -> ! {
 }
 
 fn fail(channel: &Channel, error: &Error) -> ! {
-    // If the runtime is gone, there is nobody to tell.
+    // Reporting fails only if the runtime has exited.
     let _ = channel.report(&FromInit::Failed(error.into()));
     process::exit_now(1)
 }
 
-/// What is left to do at the start.
+/// State that is prepared during creation and needed at start.
 struct PendingStart {
     program: identity::Program,
     slave: Option<OwnedFd>,
@@ -90,18 +88,18 @@ fn prepare(plan: &mut Plan, channel: &Channel) -> Result<(Option<OwnedFd>, Pendi
     process::reset_signals().context(|| "reset signals".to_owned())?;
     let mapped_from_outside = plan.namespaces.new.contains(Namespaces::USER);
     if !mapped_from_outside || Privilege::current() != Privilege::User {
-        process::hide_from_ptrace().context(|| "hide from ptrace".to_owned())?;
+        process::hide_from_ptrace().context(|| "make the process non-dumpable".to_owned())?;
     }
     rustix::process::setsid().context(|| "create a session".to_owned())?;
     rustix::process::umask(Mode::empty());
     if mapped_from_outside {
-        channel.expect(ToInit::IdsMapped).context(|| "wait for the id mappings".to_owned())?;
+        channel.expect(ToInit::IdsMapped).context(|| "wait for the ID mappings".to_owned())?;
         become_root()?;
-        // From now on it is hidden in an ordinary user's namespace too, because the runtime has written the
-        // maps by now.
-        process::hide_from_ptrace().context(|| "hide from ptrace".to_owned())?;
+        // A rootless init had to stay dumpable until the runtime had written its ID mappings.
+        process::hide_from_ptrace().context(|| "make the process non-dumpable".to_owned())?;
     }
-    // The stage has already joined the others, and the clone has joined the pid namespace.
+    // The PID namespace was joined at clone time. Namespaces joined by the stage process are no longer in
+    // this list.
     for JoinedNamespace { kind, fd, path } in std::mem::take(&mut plan.namespaces.join) {
         if kind != Namespaces::PID {
             namespace::join(&fd, kind).context(|| format!("join namespace {}", path.display()))?;
@@ -132,17 +130,17 @@ fn prepare(plan: &mut Plan, channel: &Channel) -> Result<(Option<OwnedFd>, Pendi
     let (master, slave) =
         terminal.map_or((None, None), |terminal| (Some(terminal.master), Some(terminal.slave)));
     if let Some(slave) = &slave {
-        // The caller of `create` may wait for the end of its pipes, so a waiting container must not hold them
+        // The caller of `create` may wait for EOF on its pipes, so a created container must not keep them
         // open.
         identity::place_stdio([slave.as_fd(); 3])?;
     }
     Ok((master, PendingStart { program, slave }))
 }
 
-/// Changes the root. The working folder is made before the root becomes read-only.
+/// Enters the rootfs and the working directory, creating the directory before the rootfs becomes read-only.
 fn enter(plan: &Plan, rootfs: Rootfs, process: &oci::Process) -> Result<()> {
     if process.cwd != "/" && !rootfs.root.exists(&process.cwd) {
-        // If it cannot be made (a read-only bind mount), entering it reports the error.
+        // If this fails, for example on a read-only bind mount, the chdir below reports the error.
         let _ = rootfs.root.mkdir_all(&process.cwd, 0o755);
     }
     rootfs.enter(plan)?;
@@ -155,18 +153,18 @@ fn process_of(spec: &Spec) -> Result<&oci::Process> {
         .ok_or_else(|| Error::Config { field: "process".into(), problem: "is missing".into() })
 }
 
-/// Becomes root of the new user namespace. Before that, this process has no rights in it.
+/// Switches to UID and GID 0 in the new user namespace.
 pub(crate) fn become_root() -> Result<()> {
     use rustix::fs::{Gid, Uid};
     rustix::thread::set_thread_res_gid(Gid::ROOT, Gid::ROOT, Gid::ROOT)
-        .context(|| "become group 0 of the user namespace".to_owned())?;
+        .context(|| "switch to GID 0 in the user namespace".to_owned())?;
     rustix::thread::set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT)
-        .context(|| "become user 0 of the user namespace".to_owned())
+        .context(|| "switch to UID 0 in the user namespace".to_owned())
 }
 
 fn name_host(spec: &Spec) -> Result<()> {
     if let Some(name) = spec.hostname.as_deref().filter(|name| !name.is_empty()) {
-        rustix::system::sethostname(name.as_bytes()).context(|| format!("set host name {name}"))?;
+        rustix::system::sethostname(name.as_bytes()).context(|| format!("set hostname {name}"))?;
     }
     if let Some(name) = spec.domainname.as_deref().filter(|name| !name.is_empty()) {
         process::set_domain_name(name).context(|| format!("set domain name {name}"))?;
@@ -180,7 +178,7 @@ fn open_terminal(plan: &Plan, rootfs: &Rootfs) -> Result<Option<Terminal>> {
         return Ok(None);
     }
     let words = || "open a terminal".to_owned();
-    // DEVPTS_SUPER_MAGIC of linux/magic.h.
+    // DEVPTS_SUPER_MAGIC from linux/magic.h.
     let is_devpts = |fd: &OwnedFd| rustix::fs::fstatfs(fd).is_ok_and(|stat| stat.f_type == 0x1cd1);
     let devpts = rootfs.root.open_path("/dev/pts", Links::Follow).ok().filter(is_devpts);
     let terminal = match devpts {
@@ -191,15 +189,15 @@ fn open_terminal(plan: &Plan, rootfs: &Rootfs) -> Result<Option<Terminal>> {
     Ok(Some(terminal))
 }
 
-/// Writes kernel parameters. They belong to namespaces of this container only.
+/// Writes the container's namespaced sysctls.
 ///
-/// They are written through the host's /proc, which shows each process the values of its own namespaces, and
-/// which no image can redirect (CVE-2025-52881).
+/// The writes go through the host's /proc, which applies them to the writer's namespaces and cannot be
+/// redirected by the image (CVE-2025-52881).
 fn write_sysctls(plan: &Plan) -> Result<()> {
     for sysctl in &plan.sysctls {
         let words = || format!("set sysctl {} to {:?}", sysctl.name, sysctl.value);
         let path = format!("sys/{}", sysctl.path);
-        // Nothing that was mounted over a part of /proc may receive the value.
+        // Never write to a file that has been mounted over part of /proc.
         let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
         let flags = OFlags::WRONLY | OFlags::CLOEXEC;
         let file =
@@ -214,17 +212,17 @@ fn run_create_hooks(plan: &Plan, channel: &Channel) -> Result<()> {
     if !has_create_hooks(hooks) {
         return Ok(());
     }
-    channel.report(&FromInit::AwaitHooks).context(|| "ask for hooks".to_owned())?;
+    channel.report(&FromInit::AwaitHooks).context(|| "request hooks".to_owned())?;
     channel.expect(ToInit::HooksDone).context(|| "wait for hooks".to_owned())?;
     hooks::run("createContainer", &hooks.create_container, &state(plan, Status::Creating))
 }
 
-/// Whether the runtime has to run hooks before pivot_root.
+/// Returns whether any hooks must run before pivot_root.
 pub fn has_create_hooks(hooks: &Hooks) -> bool {
     !(hooks.prestart.is_empty() && hooks.create_runtime.is_empty() && hooks.create_container.is_empty())
 }
 
-/// The state as a hook inside the container sees it.
+/// Returns the OCI state for hooks that run inside the container.
 fn state(plan: &Plan, status: Status) -> oci::State {
     oci::State {
         oci_version: oci::OCI_VERSION.to_owned(),
@@ -236,7 +234,7 @@ fn state(plan: &Plan, status: Status) -> oci::State {
     }
 }
 
-/// Waits for the start order and returns where the outcome is to be reported.
+/// Waits for the start request and returns the channel on which to report the result.
 fn await_start(gate: &StartTrigger, channel: Channel) -> std::io::Result<Channel> {
     match gate {
         StartTrigger::Channel => {
@@ -252,7 +250,7 @@ fn await_start(gate: &StartTrigger, channel: Channel) -> std::io::Result<Channel
                     Err(rustix::io::Errno::INTR | rustix::io::Errno::CONNABORTED) => continue,
                     Err(error) => return Err(error.into()),
                 };
-                // A client that connects and leaves without an order does not start anything.
+                // Ignore clients that disconnect without sending a start request.
                 if starter.expect(ToInit::Start).is_ok() {
                     return Ok(starter);
                 }
@@ -281,12 +279,11 @@ fn start_program(plan: &Plan, ready: &PendingStart, starter: &Channel) -> Result
         identity::become_user(process, &plan.capabilities, plan.filter.as_ref(), starter)?;
     }
     if plan.dies_with_parent {
-        // Only now, because a change of the user clears it (PR_SET_PDEATHSIG(2const)).
+        // Must follow the user change, which clears this setting (PR_SET_PDEATHSIG(2const)).
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
-            .context(|| "tie the program to its monitor".to_owned())?;
+            .context(|| "set the parent death signal".to_owned())?;
     }
-    // Their programs are files of the image, so they get only the rights of the image's own program, as with
-    // runc.
+    // These hooks come from the image, so they run with the container's reduced privileges, as in runc.
     if let Some(hooks) = &plan.spec.hooks {
         let state = state(plan, Status::Created);
         hooks::run_inside("startContainer", &hooks.start_container, &state, &ready.program.variables)?;
@@ -294,11 +291,13 @@ fn start_program(plan: &Plan, ready: &PendingStart, starter: &Channel) -> Result
     Err(ready.program.exec())
 }
 
-/// Everything about the process that start hooks need not see.
+/// Applies rlimits, scheduling, stdio and security labels. If the seccomp filter has a listener, also drops
+/// privileges and installs the filter.
 fn finalize_process(plan: &Plan, ready: &PendingStart, channel: &Channel) -> Result<()> {
     let process = process_of(&plan.spec)?;
     if !plan.namespaces.has_user() {
-        // Otherwise the runtime has done it, because raising a limit needs a right over the host.
+        // In a user namespace the runtime sets the rlimits instead, because raising them requires host
+        // privileges.
         plan.priority.limit()?;
     }
     plan.priority.schedule()?;
@@ -320,7 +319,11 @@ fn finalize_process(plan: &Plan, ready: &PendingStart, channel: &Channel) -> Res
     }
 }
 
-/// Changes how readily the kernel kills a process when memory runs out.
+/// Sets the `oom_score_adj` of process `pid`.
+///
+/// # Errors
+///
+/// Fails if the process has exited, the score is out of range, or the caller is not allowed to lower it.
 pub fn set_oom_score(pid: i32, score: i32) -> Result<()> {
     fs::write(format!("/proc/{pid}/oom_score_adj"), score.to_string())
         .context(|| format!("set oom_score_adj of {pid} to {score}"))

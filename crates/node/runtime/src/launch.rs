@@ -1,5 +1,5 @@
-//! The runtime's side of making a container: the clone, the cgroups (made at the same time), hooks, the
-//! start.
+//! The parent side of container creation: clones the init process, creates the cgroups concurrently, runs
+//! hooks and starts the container.
 
 use std::{
     fs,
@@ -30,44 +30,47 @@ use crate::{
     systemd::{self, Scope},
 };
 
-/// A container that waits for its start.
+/// A container that has been created but not started.
 #[derive(Debug)]
 pub struct CreatedContainer {
-    /// Its first process.
+    /// The container's init process.
     pub child: Child,
-    /// The way to it.
+    /// Synchronization channel to the init process.
     pub channel: Channel,
-    /// Master of its terminal.
+    /// PTY master, if the container has a terminal.
     pub terminal: Option<OwnedFd>,
-    /// Its cgroup.
+    /// The container's cgroup.
     pub group: Cgroup,
-    /// What was written to its state.
+    /// The container's saved state.
     pub record: Record,
 }
 
-/// What is to be made.
+/// Parameters for [`create`].
 pub struct Request<'a> {
-    /// Where its state goes.
+    /// Store for the container's state.
     pub store: &'a Store,
-    /// Its name.
+    /// Container ID.
     pub id: &'a str,
-    /// Its bundle.
+    /// Path of the bundle directory.
     pub bundle: &'a Path,
-    /// Its configuration.
+    /// The bundle's parsed `config.json`.
     pub spec: Spec,
-    /// Who starts it.
+    /// Whether a CLI caller or a monitor manages the container.
     pub owner: Owner,
-    /// What the caller decides, and not the configuration.
+    /// Options that come from the caller rather than the spec.
     pub choices: LaunchOptions,
 }
 
-/// Makes a container, up to the point where only the start order is missing. Undoes everything if it fails.
+/// Creates a container and leaves it waiting to be started. The caller must have reserved the ID.
 ///
-/// The caller must have reserved the id.
+/// # Errors
+///
+/// Fails if the spec is invalid, the cgroup is in use or cannot be set up, a hook fails, or the init process
+/// fails during setup. All changes are rolled back.
 pub fn create(request: Request<'_>) -> Result<CreatedContainer> {
     let (store, id) = (request.store, request.id);
     create_reserved(request).map_err(|CreateFailure { error, poststop }| {
-        // The first failure matters more than a failure of the clean-up.
+        // Ignore cleanup errors so that the original error is reported.
         let _ = store.remove(id);
         if let Some((hooks, state)) = poststop.as_deref() {
             run_poststop(Some(hooks), state);
@@ -76,10 +79,10 @@ pub fn create(request: Request<'_>) -> Result<CreatedContainer> {
     })
 }
 
-/// A creation that failed. Only its state is left.
+/// A failed creation, for which only the state directory remains to be removed.
 struct CreateFailure {
     error: Error,
-    /// If its first hooks have run, these must run too (runtime.md, "Lifecycle", 3 to 5).
+    /// Poststop hooks, which must run if any create hooks have run (runtime.md, "Lifecycle", steps 3 to 5).
     poststop: Option<Box<(Vec<Hook>, State)>>,
 }
 
@@ -92,7 +95,7 @@ impl From<Error> for CreateFailure {
 fn create_reserved(request: Request<'_>) -> Result<CreatedContainer, CreateFailure> {
     let TargetCgroup { scope, path, hierarchies, named } =
         TargetCgroup::new(request.id, &request.spec, request.choices.manager)?;
-    log::debug(|| format!("making container {} of {}", request.id, request.bundle.display()));
+    log::debug(|| format!("creating container {} from bundle {}", request.id, request.bundle.display()));
     let mut record = begin_record(&request, path, scope)?;
     let Request { store, id, bundle, spec, owner, choices } = request;
     let resources = spec.linux.as_ref().and_then(|linux| linux.resources.as_ref());
@@ -100,19 +103,18 @@ fn create_reserved(request: Request<'_>) -> Result<CreatedContainer, CreateFailu
     if owner == Owner::Caller {
         store.keep_config(id, &spec)?;
     }
-    // This comes before everything else, so that `delete` finds the container even if this process is killed
-    // now.
+    // Save the state first, so that `delete` can find the container if this process is killed.
     store.save(&record)?;
     let cgroup_error = |source| Error::Cgroup { id: id.to_owned(), source };
     let group = match &record.scope {
-        // systemd makes it, even for a user who could not.
+        // systemd creates the cgroup, even for an unprivileged user.
         Some(_) if hierarchies.layout() == Layout::Unified => named,
         _ => rootless::usable(named).map_err(cgroup_error)?,
     };
     if group.dirs().is_empty() {
         record.cgroup.clear();
         if resources.is_none_or(|resources| resources.devices.is_empty()) {
-            // The configuration asks for nothing that a host without cgroups cannot do.
+            // The spec has no device rules, so the container can run without cgroups.
             limits.devices.clear();
         }
     }
@@ -120,7 +122,7 @@ fn create_reserved(request: Request<'_>) -> Result<CreatedContainer, CreateFailu
         .map_err(cgroup_error)
         .and_then(|shown| Plan::new(id, bundle, spec.clone(), shown, choices))
         .and_then(|plan| ParentSetup::from_plan(&plan).map(|inside| (plan, inside)));
-    // An ordinary user's cgroup already exists.
+    // In rootless mode the cgroup has already been created, so remove it on failure.
     let (mut plan, inside) = decided.inspect_err(|_| drop(group.remove()))?;
     plan.joins_group = !group.dirs().is_empty();
     let (scope, resctrl) = (record.scope.clone(), record.resctrl.clone());
@@ -139,7 +141,7 @@ fn create_reserved(request: Request<'_>) -> Result<CreatedContainer, CreateFailu
             made.finish(child, channel)
         });
     if launched.is_err() {
-        // The first failure matters more than a failure of the clean-up.
+        // Ignore cleanup errors so that the original error is reported.
         if let Some(scope) = &scope {
             let _ = scope.stop();
         }
@@ -151,18 +153,18 @@ fn create_reserved(request: Request<'_>) -> Result<CreatedContainer, CreateFailu
     launched
 }
 
-/// Where the cgroup of a new container will be.
+/// The location of a new container's cgroup.
 struct TargetCgroup {
-    /// Its unit, when systemd makes it.
+    /// The scope unit, if the systemd cgroup driver is used.
     scope: Option<Scope>,
-    /// Path beneath each hierarchy.
+    /// Path relative to the root of each hierarchy.
     path: String,
     hierarchies: Hierarchies,
     named: Cgroup,
 }
 
 impl TargetCgroup {
-    /// Finds it, and refuses one that is in use.
+    /// Resolves the container's cgroup. Fails if it already contains processes.
     fn new(id: &str, spec: &Spec, manager: CgroupManager) -> Result<TargetCgroup> {
         let cgroup_error = |source| Error::Cgroup { id: id.to_owned(), source };
         let (path, scope) = cgroup_of(manager, id, spec)?;
@@ -172,17 +174,17 @@ impl TargetCgroup {
             if named.is_occupied() {
                 return Err(Error::Config {
                     field: "linux.cgroupsPath".into(),
-                    problem: format!("{path:?} has processes in it or below it"),
+                    problem: format!("{path:?} or one of its descendants already contains processes"),
                 });
             }
-            // Left over from a killed monitor, with the limits of another container.
+            // A cgroup left by a killed monitor still has the previous container's limits.
             named.remove().map_err(cgroup_error)?;
         }
         Ok(TargetCgroup { scope, path, hierarchies, named })
     }
 }
 
-/// The record of a container that has no process yet.
+/// Returns the initial state record, which has no PID yet.
 fn begin_record(request: &Request<'_>, cgroup: String, scope: Option<Scope>) -> Result<Record> {
     let Request { id, bundle, spec, owner, choices, .. } = request;
     let rdt = spec.linux.as_ref().and_then(|linux| linux.intel_rdt.as_ref());
@@ -204,7 +206,12 @@ fn begin_record(request: &Request<'_>, cgroup: String, scope: Option<Scope>) -> 
     })
 }
 
-/// The cgroup of a container, and its scope if systemd makes it.
+/// Returns the container's cgroup path and, with the systemd driver, its scope unit.
+///
+/// # Errors
+///
+/// With the systemd driver, fails if `linux.cgroupsPath` is invalid or systemd's base cgroup cannot be
+/// determined.
 pub fn cgroup_of(manager: CgroupManager, id: &str, spec: &Spec) -> Result<(String, Option<Scope>)> {
     Ok(match manager {
         CgroupManager::Systemd => {
@@ -215,7 +222,7 @@ pub fn cgroup_of(manager: CgroupManager, id: &str, spec: &Spec) -> Result<(Strin
     })
 }
 
-/// The cgroup of a container. systemd's `slice:prefix:name` becomes the path that systemd would make.
+/// Returns the container's cgroup path, expanding `slice:prefix:name` as systemd would.
 pub fn cgroup_path(id: &str, spec: &Spec) -> String {
     let path =
         spec.linux.as_ref().and_then(|linux| linux.cgroups_path.clone()).filter(|path| !path.is_empty());
@@ -232,7 +239,7 @@ pub fn cgroup_path(id: &str, spec: &Spec) -> String {
     }
 }
 
-/// `a-b.slice` is inside `a.slice` (systemd.slice(5)).
+/// Expands a slice name to its path: `a-b.slice` is nested in `a.slice` (systemd.slice(5)).
 fn slice_path(slice: &str) -> String {
     let stem = slice.trim_end_matches(".slice");
     let mut path = String::new();
@@ -252,13 +259,13 @@ fn slice_path(slice: &str) -> String {
 fn launch(plan: Plan, group: &Cgroup, scope: Option<&Scope>) -> Result<(Child, Channel)> {
     let unified = match scope {
         None => group.create_unified().map_err(|source| Error::Cgroup { id: plan.id.clone(), source })?,
-        // systemd makes the folder, and moves the process into it.
+        // systemd creates the cgroup and moves the process into it.
         Some(_) => None,
     };
     if plan.namespaces.needs_stage() {
         return stage::launch(plan, unified.as_ref().map(AsFd::as_fd));
     }
-    let words = || "create the container's first process".to_owned();
+    let words = || "create the container's init process".to_owned();
     let (ours, theirs) = Channel::pair().context(words)?;
     let back = match plan.namespaces.joined(Namespaces::PID) {
         Some(joined) => {
@@ -275,7 +282,8 @@ fn launch(plan: Plan, group: &Cgroup, scope: Option<&Scope>) -> Result<(Child, C
         init::run(plan, theirs);
     }
     if let Some(own) = back {
-        namespace::join(&own, Namespaces::PID).context(|| "return to the own pid namespace".to_owned())?;
+        namespace::join(&own, Namespaces::PID)
+            .context(|| "return to the original PID namespace".to_owned())?;
     }
     match cloned.context(|| format!("clone into new namespaces of {}", plan.id))? {
         Cloned::Parent(child) => Ok((child, ours)),
@@ -290,32 +298,34 @@ struct Creation<'a> {
     limits: &'a Limits,
     inside: ParentSetup,
     record: Record,
-    /// The network devices that are in the container.
+    /// Network devices that have been moved into the container.
     moved: Option<MovedDevices>,
     has_run_hooks: bool,
 }
 
-/// Work that the runtime does for the first process, which has no right to do it.
+/// Setup that the runtime performs because the init process lacks the privileges.
 struct ParentSetup {
-    /// It is in a user namespace and may not write to cgroups.
+    /// Whether init runs in a user namespace and therefore cannot write to cgroups.
     user_namespace: bool,
-    /// Maps of the user namespace that it was cloned into.
+    /// ID mappings to write for init's new user namespace.
     maps: Option<IdMaps>,
-    /// Network devices that move into it.
+    /// Network devices to move into the container.
     devices: Vec<PlannedDevice>,
-    /// The network namespace, where it joins one.
+    /// The existing network namespace that the container joins, if any.
     network: Option<OwnedFd>,
 }
 
 impl ParentSetup {
     fn from_plan(plan: &Plan) -> Result<ParentSetup> {
         let namespaces = &plan.namespaces;
-        // The stage has seen to its maps.
+        // With a stage process, the mappings are written during that stage.
         let maps = namespaces.maps.clone().filter(|_| !namespaces.needs_stage());
         let devices = plan.spec.linux.as_ref().map(network_devices::plan).transpose()?.unwrap_or_default();
         let joined = namespaces.joined(Namespaces::NETWORK).filter(|_| !devices.is_empty());
         let network = joined
-            .map(|joined| joined.fd.try_clone().context(|| "duplicate a namespace's descriptor".to_owned()))
+            .map(|joined| {
+                joined.fd.try_clone().context(|| "duplicate the namespace file descriptor".to_owned())
+            })
             .transpose()?;
         Ok(ParentSetup { user_namespace: namespaces.has_user(), maps, devices, network })
     }
@@ -323,7 +333,7 @@ impl ParentSetup {
 
 impl Creation<'_> {
     fn finish(mut self, child: Child, channel: Channel) -> Result<CreatedContainer, CreateFailure> {
-        log::debug(|| format!("process {} is the first of {}", child.pid, self.record.id));
+        log::debug(|| format!("process {} is the init process of {}", child.pid, self.record.id));
         match self.steps(&child, &channel) {
             Ok(terminal) => Ok(CreatedContainer {
                 child,
@@ -333,13 +343,12 @@ impl Creation<'_> {
                 record: self.record,
             }),
             Err(error) => {
-                // If the first process has failed by itself, it knows the cause better than this process
-                // does.
+                // Prefer an error reported by init, which is closer to the root cause.
                 let error = match channel_failure(&error, &channel) {
                     Some(told) => told,
                     None => error,
                 };
-                // When the container's namespace disappears, the devices in it do too.
+                // Move the devices back first, or they would be destroyed with the namespace.
                 if let Some(moved) = self.moved {
                     moved.undo();
                 }
@@ -360,7 +369,9 @@ impl Creation<'_> {
             init::set_oom_score(child.pid, score)?;
         }
         if self.inside.maps.is_some() {
-            channel.notify(ToInit::IdsMapped).context(|| "tell the first process of its ids".to_owned())?;
+            channel
+                .notify(ToInit::IdsMapped)
+                .context(|| "notify the init process that its IDs are mapped".to_owned())?;
         }
         if !self.inside.devices.is_empty() {
             self.moved = Some(self.move_devices(child)?);
@@ -384,7 +395,7 @@ impl Creation<'_> {
         }
         channel
             .notify(ToInit::CgroupsReady)
-            .context(|| "tell the first process of its cgroups".to_owned())?;
+            .context(|| "notify the init process that its cgroups are ready".to_owned())?;
         self.record.pid = child.pid;
         self.record.start_time = process::start_time(child.pid).unwrap_or(0);
         self.store.save(&self.record)?;
@@ -394,7 +405,7 @@ impl Creation<'_> {
         if self.inside.user_namespace
             && let Some(process) = &self.spec.process
         {
-            // Raising them needs a right over the host, which the first process does not have.
+            // Raising rlimits requires host privileges, which init does not have.
             Priority::new(process, None)?.limit_other(child.pid)?;
         }
         Ok(terminal)
@@ -415,7 +426,7 @@ impl Creation<'_> {
 
     fn await_ready(&mut self, child: &Child, channel: &Channel) -> Result<Option<OwnedFd>> {
         loop {
-            match channel.next().context(|| "listen to the first process".to_owned())? {
+            match channel.next().context(|| "receive a message from the init process".to_owned())? {
                 Some(FromInit::AwaitHooks) => {
                     self.has_run_hooks = true;
                     if let Some(hooks) = &self.spec.hooks {
@@ -425,7 +436,7 @@ impl Creation<'_> {
                     }
                     channel
                         .notify(ToInit::HooksDone)
-                        .context(|| "tell the first process of its hooks".to_owned())?;
+                        .context(|| "notify the init process that the hooks have run".to_owned())?;
                 }
                 Some(FromInit::Listener(listener)) => {
                     let seccomp = self.spec.linux.as_ref().and_then(|linux| linux.seccomp.as_ref());
@@ -436,26 +447,23 @@ impl Creation<'_> {
                 Some(FromInit::Ready(terminal)) => return Ok(terminal),
                 Some(FromInit::Failed(failure)) => return Err(Error::Child(failure)),
                 Some(FromInit::AwaitIds | FromInit::AwaitOffsets | FromInit::FirstProcess { .. }) => {
-                    return Err(Error::ChildGone {
-                        during: "its creation",
-                        how: "it spoke out of turn".into(),
-                    });
+                    return Err(Error::ChildGone { during: "creation", how: "unexpected message".into() });
                 }
                 None => {
                     let how = match how_it_ended(child) {
                         how if self.group.oom_kills() > 0 => {
-                            format!("{how}: killed for want of memory, see linux.resources.memory")
+                            format!("{how}: out of memory, see linux.resources.memory")
                         }
                         how => how,
                     };
-                    return Err(Error::ChildGone { during: "its creation", how });
+                    return Err(Error::ChildGone { during: "creation", how });
                 }
             }
         }
     }
 }
 
-/// The report of the first process, after talking to it failed.
+/// Returns the failure that init has reported, if any, after an I/O or cgroup error on the parent side.
 fn channel_failure(error: &Error, channel: &Channel) -> Option<Error> {
     if !matches!(error, Error::Io { .. } | Error::Cgroup { .. }) {
         return None;
@@ -469,7 +477,7 @@ fn channel_failure(error: &Error, channel: &Channel) -> Option<Error> {
     }
 }
 
-/// Waits for a process that has ended without a message.
+/// Reaps `child` and describes its exit status.
 pub fn how_it_ended(child: &Child) -> String {
     match process::wait(child.pid, WaitMode::Block) {
         Ok(Some(Termination::Exited(code))) => format!("exit code {code}"),
@@ -479,69 +487,101 @@ pub fn how_it_ended(child: &Child) -> String {
 }
 
 fn kill_and_reap(child: &Child) {
-    // It may have ended by itself; either way it is gone after the wait.
+    // The process may have already exited. The wait reaps it either way.
     let _ = process::signal(child.pidfd.as_fd(), libc::SIGKILL);
     let _ = process::wait(child.pid, WaitMode::Block);
 }
 
-/// The outcome of a start order. Passes the filter's listener to its agent.
+/// Waits for the result of a start request, forwarding a seccomp listener to `agent`.
+///
+/// # Errors
+///
+/// Fails if the process reports an error, exits without reading the request or sends an unexpected message,
+/// or if the listener cannot be forwarded.
 pub fn outcome(channel: &Channel, agent: Option<&Agent>) -> Result<()> {
     loop {
-        match (channel.answer().context(|| "wait until the program runs".to_owned())?, agent) {
+        match (channel.answer().context(|| "wait for the process to start".to_owned())?, agent) {
             (None, _) => {
-                log::debug(|| "the program runs".to_owned());
+                log::debug(|| "the process has started".to_owned());
                 return Ok(());
             }
             (Some(FromInit::Listener(listener)), Some(agent)) => agent.give(&listener)?,
             (Some(FromInit::Failed(failure)), _) => return Err(Error::Child(failure)),
-            _ => return Err(Error::ChildGone { during: "its start", how: "an unexpected answer".into() }),
+            _ => return Err(Error::ChildGone { during: "startup", how: "unexpected message".into() }),
         }
     }
 }
 
 impl CreatedContainer {
-    /// Orders the start and waits until the program runs.
+    /// Sends the start request and waits until init has called execve(2).
+    ///
+    /// # Errors
+    ///
+    /// Fails if init has exited, or if its final setup, a `startContainer` hook or execve(2) fails.
     pub fn request_start(&self) -> Result<()> {
         self.channel.notify(ToInit::Start).context(|| format!("start container {}", self.record.id))?;
         outcome(&self.channel, None)
     }
 
-    /// Orders the start and waits until the program runs.
+    /// Marks the container as started, starts it and runs its poststart hooks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the state cannot be saved, [`Self::request_start`] fails or a poststart hook fails.
     pub fn start(&mut self, store: &Store, spec: &Spec) -> Result<()> {
         self.mark_started(store)?;
         self.request_start()?;
         run_poststart(spec, &self.record.state(Status::Running))
     }
 
-    /// Records that the program runs. Call this before the order. If this process dies in between, the first
-    /// process is left and ends by itself. If the disk is full, nothing has started.
+    /// Records the container as started.
+    ///
+    /// Call this before sending the start request, so that a full disk is detected before anything runs. If
+    /// this process dies between the two steps, init exits on its own.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the state file cannot be written.
     pub fn mark_started(&mut self, store: &Store) -> Result<()> {
         self.record.started = true;
         store.save(&self.record)
     }
 
-    /// Removes everything of a container that never started, or failed to start.
+    /// Kills and deletes a container that was never started or failed to start.
+    ///
+    /// # Errors
+    ///
+    /// Fails under the same conditions as [`delete`].
     pub fn undo(self, store: &Store) -> Result<()> {
         kill_and_reap(&self.child);
         delete(store, &self.record, &self.group)
     }
 }
 
-/// Runs the poststart hooks. The first failure is an error, and the caller stops the container. runtime.md
-/// requires this since 1.3, and runc has always done it.
+/// Runs the poststart hooks.
+///
+/// # Errors
+///
+/// Returns the first hook failure. The caller must then stop the container, as runtime.md requires since 1.3
+/// and as runc has always done.
 pub fn run_poststart(spec: &Spec, state: &State) -> Result<()> {
     let hooks = spec.hooks.as_ref().map(|hooks| hooks.poststart.as_slice()).unwrap_or_default();
     hooks::run("poststart", hooks, state)
 }
 
-/// Runs the poststop hooks. Failures are reported on standard error and stop nothing.
+/// Runs all poststop hooks, printing any failures to stderr.
 fn run_poststop(hooks: Option<&Vec<Hook>>, state: &State) {
     for error in hooks::run_all("poststop", hooks.map(Vec::as_slice).unwrap_or_default(), state) {
         eprintln!("gantry-runtime: {}", gantry_model::error::chain(&error));
     }
 }
 
-/// Removes the state and cgroups of a container without processes, then runs its poststop hooks.
+/// Removes a stopped container's cgroups and state, then runs its poststop hooks.
+///
+/// # Errors
+///
+/// Fails if the cgroup, state directory, systemd scope or resctrl group cannot be removed. All steps are
+/// attempted regardless.
 pub fn delete(store: &Store, record: &Record, group: &Cgroup) -> Result<()> {
     log::debug(|| format!("removing container {}", record.id));
     let cgroup_error = |source| Error::Cgroup { id: record.id.clone(), source };
@@ -551,14 +591,14 @@ pub fn delete(store: &Store, record: &Record, group: &Cgroup) -> Result<()> {
     };
     let ungrouped = record.resctrl.as_ref().map_or(Ok(()), resctrl::Group::remove);
     let stopped = record.scope.as_ref().map_or(Ok(()), Scope::stop);
-    // Without a pid namespace of its own, the first process leaves others behind.
+    // Without a private PID namespace, other processes can outlive init.
     let cleaned = group.end().map_err(cgroup_error);
     let removed = store.remove(&record.id);
     run_poststop(hooks.as_ref(), &record.state(Status::Stopped));
     cleaned.and(removed).and(stopped).and(ungrouped)
 }
 
-/// The hooks of a bundle. A quick search saves parsing the whole document in most cases.
+/// Returns the bundle's poststop hooks. A substring search avoids parsing the spec when there are none.
 fn poststop_hooks(bundle: &Path) -> Option<Vec<crate::oci::Hook>> {
     let path: PathBuf = bundle.join("config.json");
     let text = fs::read_to_string(path).ok()?;

@@ -1,32 +1,49 @@
-//! The OCI runtime and the monitor as a library. The engine shares their types, and tests reach their parts.
+//! Gantry's OCI runtime and container monitor. The `gantry-runtime` binary has a runc-compatible CLI, and the
+//! engine uses this library for the OCI types and the monitor protocol.
 //!
-//! One thread, no async runtime. A command reads a bundle and decides everything ([`plan`]). It clones the
-//! container's first process ([`launch`]), which carries out the plan ([`init`]) and reports the outcome over
-//! a socket ([`channel`]). The [`monitor`] does the same, and stays.
+//! The runtime is single-threaded and synchronous. To create a container, it validates an [`oci::Spec`] and
+//! resolves it into a [`plan::Plan`]. It then clones the init process ([`launch`]), which executes the plan
+//! ([`init`]) and reports back over a socket ([`channel`]). The [`monitor`] does the same and then supervises
+//! the container until it exits.
 //!
-//! | module | what it is |
-//! |---|---|
-//! | [`oci`] | `config.json` and the other documents of the OCI runtime specification; Docker's defaults |
-//! | [`monitor`] | what stays with a container: its contract with the engine, stdio, log, attach, other runtimes |
-//! | [`plan`], [`limits`], [`filter`], [`mount_options`] | decisions: from the specification to what the kernel wants |
-//! | [`launch`], [`init`], [`channel`], [`hooks`] | making a container: the runtime's side, the first process, what they say |
-//! | [`stage`], [`idmap`] | namespaces that the first process cannot be cloned into; id maps of user namespaces |
-//! | [`priority`] | resource limits, scheduling, I/O priority and CPU affinity of a process |
-//! | [`network_devices`] | network devices that move into a container |
-//! | [`privilege`], [`rootless`] | what the caller may do; the cgroup of an ordinary user's container |
-//! | [`exec`], [`program`] | a further process in a container; finding the program |
-//! | [`state`], [`start_socket`] | what is remembered between two commands; how `start` reaches the first process |
-//! | [`commands`], [`foreground`] | the command line of runc |
-//! | [`pid1`] | the small first process for programs that do not reap |
-//! | [`seccomp_agent`] | who decides the system calls that a filter asks about |
-//! | [`inherited_fds`], [`notify`], [`log`] | descriptors beyond the standard ones; readiness passed on; the runtime's own words |
-//! | [`null`] | the null device as containers may have it |
-//! | [`protect`] | keeping the runtime's own file from being overwritten |
-//! | [`error`], [`clock`] | chains of sentences and exit codes; the time of day |
+//! # Modules
 //!
-//! Invariants: nothing here is `unsafe` (that is in `gantry-linux`). A path under a container's root is
-//! resolved with openat2 beneath the root's descriptor, and after that only the descriptor is used. If
-//! anything fails before the start, nothing is left behind.
+//! - [`oci`]: OCI runtime spec types and Docker's defaults.
+//! - [`monitor`]: the engine protocol, stdio, logging, attach and external runtimes.
+//! - [`commands`], [`foreground`]: the CLI and foreground mode.
+//! - [`plan`], [`limits`], [`filter`], [`mount_options`]: translation of the spec to kernel settings.
+//! - [`launch`], [`init`], [`channel`], [`hooks`]: container creation.
+//! - [`stage`], [`idmap`]: namespace setup before the clone, and ID mappings.
+//! - [`exec`], [`program`]: additional processes and executable lookup.
+//! - [`state`], [`start_socket`]: state and signaling between CLI invocations.
+//! - [`priority`], [`resctrl`]: rlimits, scheduling, CPU affinity and Intel RDT.
+//! - [`privilege`], [`rootless`], [`systemd`]: privilege detection, rootless and systemd cgroups.
+//! - [`criu`]: checkpoint and restore.
+//! - [`network_devices`]: host interfaces moved into a container.
+//! - [`seccomp_agent`]: seccomp user notifications.
+//! - [`inherited_fds`], [`notify`]: socket activation and readiness forwarding.
+//! - [`null`], [`protect`]: protection of the host's `/dev/null` and the runtime binary.
+//! - [`pid1`]: a minimal init that reaps zombies.
+//! - [`error`], [`log`], [`clock`]: errors, logging and timestamps.
+//!
+//! # Invariants
+//!
+//! - This crate contains no `unsafe` code. Raw system calls live in `gantry-linux`.
+//! - Paths in a rootfs are resolved with openat2(2) and then accessed only by file descriptor.
+//! - A failure before the container starts is rolled back completely.
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_runtime::{limits, oci};
+//!
+//! let resources: oci::Resources = oci::parse(br#"{"pids": {"limit": 64}}"#)?;
+//! let limits = limits::for_new(Some(&resources))?;
+//! assert_eq!(limits.pids, Some(64));
+//! // Device access is denied by default.
+//! assert!(!limits.devices[0].allow);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 mod atomic_file;
 pub mod channel;

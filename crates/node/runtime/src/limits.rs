@@ -1,4 +1,4 @@
-//! From `linux.resources` of the specification to the limits of a cgroup.
+//! Converts the spec's `linux.resources` section to cgroup limits.
 
 use gantry_linux::cgroup::{
     BlockLimits, Cgroup, CpuLimits, DeviceAccess, DeviceKind, DeviceRule, Limits, MemoryLimits, Rate,
@@ -10,9 +10,12 @@ use crate::{
     oci::{self, Resources, ThrottleDevice, WeightDevice, defaults},
 };
 
-/// The limits of a new container: those of the configuration, and the device rules that every container
-/// needs. A device that no rule allows is denied, as with runc. A configuration without device rules does not
-/// mean all devices of the host.
+/// Returns the limits for a new container, including the device rules that every container needs. As in runc,
+/// devices are denied by default, even if the spec has no device rules.
+///
+/// # Errors
+///
+/// Returns [`Error::Config`] for an invalid device rule, huge page size or swap limit.
 pub fn for_new(resources: Option<&Resources>) -> Result<Limits> {
     let nothing = Resources::default();
     let resources = resources.unwrap_or(&nothing);
@@ -29,8 +32,8 @@ pub fn for_new(resources: Option<&Resources>) -> Result<Limits> {
         limits.devices.push(everything);
     }
     let denied = own.iter().rposition(|rule| !rule.allow).map_or(0, |last| last + 1);
-    // Rules that repeat the configuration's last ones are left out, because on v1 each rule needs a file to
-    // be opened.
+    // Skip defaults that duplicate the spec's trailing allow rules, because each rule costs a file open on
+    // cgroup v1.
     let added = defaults::runtime_device_rules();
     let added = added.iter().filter(|rule| !own[denied..].contains(rule));
     for rule in own.iter().chain(added) {
@@ -39,7 +42,7 @@ pub fn for_new(resources: Option<&Resources>) -> Result<Limits> {
     Ok(limits)
 }
 
-/// Whether a rule cancels all rules before it.
+/// Returns whether a rule covers all devices and access types, and so overrides all earlier rules.
 fn is_about_everything(rule: &oci::DeviceRule) -> bool {
     device_rule(rule).is_ok_and(|rule| {
         rule.kind == DeviceKind::All
@@ -49,21 +52,29 @@ fn is_about_everything(rule: &oci::DeviceRule) -> bool {
     })
 }
 
-/// Applies limits, and reports those that this kernel does not have.
+/// Applies `limits` to the cgroup and logs a warning for each one that the kernel does not support.
+///
+/// # Errors
+///
+/// Returns [`Error::Cgroup`] if a limit cannot be written.
 pub fn apply(group: &Cgroup, limits: &Limits, id: &str) -> Result<()> {
     let fail = |source| Error::Cgroup { id: id.to_owned(), source };
     for file in group.apply(limits).map_err(fail)? {
-        log::warning(&format!("limit {file} of {id} is passed over: this kernel does not have it"));
+        log::warning(&format!("ignoring limit {file} of {id}: not supported by this kernel"));
     }
     Ok(())
 }
 
-/// The limits of an update: device rules stay as they are.
+/// Returns the limits for an update, which leaves device rules unchanged.
+///
+/// # Errors
+///
+/// Returns [`Error::Config`] if a huge page size is invalid or the swap limit is below the memory limit.
 pub fn for_update(resources: &Resources) -> Result<Limits> {
     if let Some(page) = resources.hugepage_limits.iter().find(|page| !is_page_size(&page.page_size)) {
         return Err(Error::Config {
             field: "linux.resources.hugepageLimits".into(),
-            problem: format!("{:?} is no page size such as 2MB", page.page_size),
+            problem: format!("invalid page size {:?}: expected a value such as 2MB", page.page_size),
         });
     }
     let mut limits = Limits {
@@ -98,7 +109,8 @@ pub fn for_update(resources: &Resources) -> Result<Limits> {
     Ok(limits)
 }
 
-/// A number with a unit. It becomes the middle of a file's name.
+/// Returns whether `text` is a number followed by a unit. The check is strict because the value becomes part
+/// of a file name.
 fn is_page_size(text: &str) -> bool {
     let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
     unit.len() < text.len() && ["KB", "MB", "GB"].contains(&unit)
@@ -176,7 +188,7 @@ fn device_rule(rule: &oci::DeviceRule) -> Result<DeviceRule> {
         Some("b") => DeviceKind::Block,
         Some(other) => return Err(fail(format!("unknown device type {other:?}"))),
     };
-    // Absent or -1 means every number. The kernel's numbers have 32 bits.
+    // A missing number or -1 is a wildcard. Kernel device numbers are 32 bits wide.
     let number = |number: Option<i64>| number.and_then(|number| u32::try_from(number).ok());
     let access = match rule.access.as_deref() {
         None | Some("") => DeviceAccess::ALL,
@@ -202,12 +214,12 @@ mod tests {
         let limits = for_new(Some(&resources)).unwrap();
         assert!(!limits.devices[0].allow);
         assert!(limits.devices.iter().any(|rule| rule.allow && rule.major == Some(136)));
-        // This applies also if the configuration has no rules.
+        // Devices are denied by default even if the spec has no rules.
         for resources in [None, Some(&Resources::default())] {
             let silent = for_new(resources).unwrap().devices;
             assert_eq!((silent.len(), silent[0].allow), (defaults::device_rules().len(), false));
         }
-        // And of one that only allows.
+        // The same applies to a spec with only allow rules.
         let allows = Resources { devices: defaults::device_rules()[3..4].to_vec(), ..Default::default() };
         let allows = for_new(Some(&allows)).unwrap().devices;
         assert_eq!((allows[0].kind, allows[0].allow), (DeviceKind::All, false));

@@ -1,4 +1,4 @@
-//! Where the runtime's own messages go: standard error, and the file of `--log`, in runc's form.
+//! Runtime logging to stderr and the `--log` file, in runc's formats.
 
 use std::{
     fs::{File, OpenOptions},
@@ -9,7 +9,7 @@ use std::{
 
 use crate::error::{Context, Error, Result};
 
-/// How lines of the file look.
+/// Log line format (`--log-format`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Format {
     /// `time="…" level=error msg="…"`.
@@ -20,7 +20,11 @@ pub enum Format {
 }
 
 impl Format {
-    /// `text` or `json`.
+    /// Parses a format name. An empty name means `text`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Usage`] for names other than `text` and `json`.
     pub fn from_name(name: &str) -> Result<Format> {
         match name {
             "text" | "" => Ok(Format::Text),
@@ -30,21 +34,24 @@ impl Format {
     }
 }
 
-/// What the command line says of the log.
+/// Logging options from the command line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Log {
-    /// The file; without one, messages go to standard error only.
+    /// Log file, or `None` to log only to stderr.
     pub file: Option<PathBuf>,
-    /// How.
+    /// Format of each log line.
     pub format: Format,
-    /// Whether steps are told too.
+    /// Whether debug messages are logged.
     pub debug: bool,
 }
 
 static LOG: OnceLock<(Log, Option<File>)> = OnceLock::new();
 
-/// Sets it for the rest of this process, and opens the file. Only the first call counts. An engine that reads
-/// the reason of a failure from the file must learn if there is none.
+/// Initializes logging for this process. Only the first call takes effect.
+///
+/// # Errors
+///
+/// Fails if the log file cannot be opened. This is fatal because engines read error details from that file.
 pub fn begin(log: Log) -> Result<()> {
     let open = |path: &PathBuf| {
         let file = OpenOptions::new().create(true).append(true).open(path);
@@ -55,13 +62,13 @@ pub fn begin(log: Log) -> Result<()> {
     Ok(())
 }
 
-/// An error that ends the command: on standard error too.
+/// Logs a fatal error to both stderr and the log file.
 pub fn error(message: &str) {
     eprintln!("gantry-runtime: {message}");
     write("error", message);
 }
 
-/// A problem that is ignored: it goes to the file, or else to standard error.
+/// Logs a warning to the log file, or to stderr if there is none.
 pub fn warning(message: &str) {
     match LOG.get().and_then(|(_, file)| file.as_ref()) {
         Some(_) => write("warning", message),
@@ -69,7 +76,7 @@ pub fn warning(message: &str) {
     }
 }
 
-/// A step, with `--debug` only.
+/// Logs a message if `--debug` is set.
 pub fn debug(message: impl FnOnce() -> String) {
     let Some((log, file)) = LOG.get().filter(|(log, _)| log.debug) else { return };
     match file {
@@ -81,7 +88,7 @@ pub fn debug(message: impl FnOnce() -> String) {
 fn write(level: &str, message: &str) {
     let Some((log, Some(file))) = LOG.get() else { return };
     let line = line(log.format, level, message, &crate::clock::now());
-    // A failed write is ignored: errors are on standard error too, and the rest are only warnings.
+    // Ignore write failures: errors also go to stderr, and other messages are not essential.
     let mut file: &File = file;
     let _ = file.write_all(line.as_bytes());
 }

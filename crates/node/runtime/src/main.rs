@@ -1,4 +1,4 @@
-//! `gantry-runtime`: the OCI runtime and the monitor of each container.
+//! `gantry-runtime`: the OCI runtime and per-container monitor.
 
 gantry_linux::read_only_entry!(b"create\0run\0exec\0monitor\0\0");
 

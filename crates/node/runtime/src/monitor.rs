@@ -1,6 +1,7 @@
-//! The monitor: the process that stays with one container or one exec, and what the engine shares with it.
+//! The monitor, a long-lived process that supervises one container or exec, similar to a containerd shim.
 //!
-//! `config`, `report`, `frame`, `lease`, `queue` and `rotation` are the contract with the engine. The rest is the monitor itself.
+//! `config`, `report`, `frame`, `lease`, `queue` and `rotation` define the interface to the engine. The other
+//! modules implement the monitor.
 
 mod clients;
 pub mod config;
@@ -24,14 +25,20 @@ pub use log::MAX_LINE_LEN;
 pub use report::{ExitStatus, Report};
 pub use serve::Start;
 
-/// Name of the configuration in a monitor's folder.
+/// Name of the configuration file in the monitor directory.
 pub const CONFIG_FILE: &str = "monitor.json";
-/// Name of the attach socket in a monitor's folder.
+/// Name of the attach socket in the monitor directory.
 pub const ATTACH_SOCKET: &str = "attach.sock";
-/// Name of the exit status in a monitor's folder.
+/// Name of the exit status file in the monitor directory.
 pub const EXIT_FILE: &str = "exit.json";
 
-/// Stays with the container of a folder; see [`report`] for its messages. Returns the exit code.
+/// Runs the monitor configured in `dir` and returns its exit code. See [`report`] for the messages it sends
+/// to the engine.
+///
+/// # Errors
+///
+/// Fails if `monitor.json` cannot be read, the attach socket cannot be created, or the event loop fails.
+/// Failures to create or start the container are reported to the engine instead.
 pub fn run(dir: &str, start: Start) -> crate::error::Result<i32> {
     serve::run(&crate::state::absolute(std::path::Path::new(dir))?, start)
 }

@@ -1,36 +1,37 @@
-//! Mount options as in fstab, sorted by the part of the kernel that needs them.
+//! Parses fstab-style mount options into mount attributes, propagation, superblock flags and file system
+//! parameters.
 
 use gantry_linux::mount::{Attributes, Depth, Parameter, Propagation, attr};
 
-/// What kind of mount the options ask for.
+/// The mount operation that the options request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A new file system instance.
     New,
-    /// A second view of a tree.
+    /// A bind mount, optionally recursive.
     Bind(Depth),
-    /// A change of what is mounted already.
+    /// A change to an existing mount.
     Remount,
 }
 
-/// Sorted options.
+/// Parsed mount options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// New or bind.
+    /// Whether this is a new mount, a bind mount or a remount.
     pub kind: Kind,
     /// Attributes of the mount itself.
     pub own: Attributes,
-    /// Attributes of it and of everything below.
+    /// Attributes applied to the mount and all its submounts.
     pub recursive: Attributes,
-    /// Propagation, and how deep.
+    /// Propagation mode and whether it applies recursively.
     pub propagation: Option<(Propagation, Depth)>,
-    /// Flags of a new file system instance that every file system knows.
+    /// Generic superblock flags, such as `sync`.
     pub superblock: Vec<&'static str>,
-    /// Parameters of the file system.
+    /// Options specific to the file system type.
     pub parameters: Vec<String>,
-    /// Whether the content that the mount hides is copied into it.
+    /// Whether to copy the covered directory's contents into the mount (`tmpcopyup`).
     pub copy_up: bool,
-    /// Whether the ids are mapped, and how deep.
+    /// Depth of the ID mapping (`idmap` or `ridmap`), or `None` if IDs are not mapped.
     pub map_ids: Option<Depth>,
 }
 
@@ -51,7 +52,7 @@ fn attribute(word: &str) -> Option<AttributeChange> {
         "exec" => AttributeChange::Clear(attr::NOEXEC),
         "noatime" => AttributeChange::Set(attr::NOATIME),
         "strictatime" => AttributeChange::Set(attr::STRICTATIME),
-        // Relative access times are the kernel's default, which is value 0 in the field.
+        // relatime is the kernel's default and is encoded as 0.
         "atime" | "relatime" | "norelatime" | "nostrictatime" => AttributeChange::Clear(attr::ATIME),
         "nodiratime" => AttributeChange::Set(attr::NODIRATIME),
         "diratime" => AttributeChange::Clear(attr::NODIRATIME),
@@ -61,9 +62,11 @@ fn attribute(word: &str) -> Option<AttributeChange> {
     })
 }
 
-/// Words that mount(8) turns into flags of the file system instance; fsconfig(2) knows them by the same
-/// names. Those without effect have none inside. `silent` is about the kernel's log, and file systems now
-/// decide themselves whether an inode has a version (`iversion`).
+/// Recognizes the options that mount(8) treats as superblock flags, which fsconfig(2) accepts under the same
+/// names.
+///
+/// Returns `Some(None)` for ignored flags: `silent` affects only kernel logging, and file systems now control
+/// `iversion` themselves.
 fn superblock_flag(word: &str) -> Option<Option<&'static str>> {
     const FLAGS: [&str; 7] = ["sync", "async", "dirsync", "lazytime", "nolazytime", "mand", "nomand"];
     if matches!(word, "silent" | "loud" | "iversion" | "noiversion") {
@@ -88,7 +91,7 @@ fn propagation(word: &str) -> Option<(Propagation, Depth)> {
 }
 
 impl Options {
-    /// What a new file system is given.
+    /// Returns the fsconfig(2) parameters for a new file system.
     pub fn for_file_system(&self) -> impl Iterator<Item = Parameter<'_>> {
         let own = self.parameters.iter().map(|word| match word.split_once('=') {
             Some((key, value)) => Parameter::Value(key, value),
@@ -98,7 +101,7 @@ impl Options {
     }
 }
 
-/// Sorts options; `bind` says that the mount's type is `bind`.
+/// Parses mount options. Set `bind` if the mount's type is `bind`.
 pub fn parse(options: &[String], bind: bool) -> Options {
     let mut sorted = Options {
         kind: if bind { Kind::Bind(Depth::This) } else { Kind::New },
@@ -112,14 +115,14 @@ pub fn parse(options: &[String], bind: bool) -> Options {
     };
     for option in options {
         match option.as_str() {
-            // `rbind` means more than `bind`. Neither cancels the other, in whatever order they come.
+            // `rbind` takes precedence over `bind`, regardless of order.
             "bind" if sorted.kind == Kind::Bind(Depth::Recursive) => {}
             "bind" => sorted.kind = Kind::Bind(Depth::This),
             "rbind" => sorted.kind = Kind::Bind(Depth::Recursive),
             "tmpcopyup" => sorted.copy_up = true,
             "idmap" => sorted.map_ids = Some(Depth::This),
             "ridmap" => sorted.map_ids = Some(Depth::Recursive),
-            // A bind mount is made with its final attributes, so it needs no second step.
+            // Bind mounts are created with their final attributes and need no remount.
             "remount" if sorted.kind == Kind::New => sorted.kind = Kind::Remount,
             "" | "defaults" | "remount" => {}
             word => sort_word(&mut sorted, word),
@@ -142,7 +145,7 @@ fn sort_word(sorted: &mut Options, word: &str) {
     }
 }
 
-/// The last word on a thing counts.
+/// Applies one attribute change, overriding earlier conflicting options.
 fn apply(attributes: &mut Attributes, word: &AttributeChange) {
     match *word {
         AttributeChange::Set(bits) => {

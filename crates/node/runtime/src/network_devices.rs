@@ -1,5 +1,5 @@
-//! Network devices of the host that move into a container's network namespace (`linux.netDevices`), and back
-//! if its creation fails.
+//! Moves host network devices into a container's network namespace (`linux.netDevices`), and back if creation
+//! fails.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -18,35 +18,43 @@ use crate::{
     privilege::Privilege,
 };
 
-/// Brings up the loopback link of a new network namespace, which is the calling process's. Programs rely on
-/// it, and runc and crun do the same.
+/// Brings up the loopback interface in the current network namespace, as runc and crun do.
+///
+/// # Errors
+///
+/// Fails if the netlink socket cannot be opened or the kernel rejects the request.
 pub fn start_loopback() -> Result<()> {
-    let words = || "start the loopback link".to_owned();
+    let words = || "bring up the loopback interface".to_owned();
     let mut socket = Socket::route().context(words)?;
-    // It is the first link of every namespace.
+    // Loopback has index 1 in every network namespace.
     socket.request(link::change(1, Change { up: Some(true), ..Change::default() })).context(words)
 }
 
-/// One device that is to move.
+/// A network device to move into the container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlannedDevice {
-    /// Its name on the host.
+    /// Interface name on the host.
     name: String,
-    /// Its name in the container. The kernel replaces a `%d`.
+    /// Interface name in the container. The kernel replaces `%d` with a number.
     new_name: String,
 }
 
-/// Makes the plan, and refuses names that no device can have.
+/// Validates `linux.netDevices` and returns the devices to move.
+///
+/// # Errors
+///
+/// Returns [`Error::Config`] if an interface name is invalid, or if devices are requested by an unprivileged
+/// user.
 pub fn plan(linux: &Linux) -> Result<Vec<PlannedDevice>> {
     let refuse = |problem: String| Error::Config { field: "linux.netDevices".into(), problem };
     if !linux.net_devices.is_empty() && Privilege::current() == Privilege::User {
-        return Err(refuse("an ordinary user cannot move network devices".into()));
+        return Err(refuse("an unprivileged user cannot move network devices".into()));
     }
     let wanted = |(name, device): (&String, &NetDevice)| {
         let new_name = if device.name.is_empty() { name } else { &device.name };
         for name in [name, new_name] {
             if !is_name(name) {
-                return Err(refuse(format!("{name:?} is no name of a network device")));
+                return Err(refuse(format!("invalid network device name {name:?}")));
             }
         }
         Ok(PlannedDevice { name: name.clone(), new_name: new_name.clone() })
@@ -54,13 +62,13 @@ pub fn plan(linux: &Linux) -> Result<Vec<PlannedDevice>> {
     linux.net_devices.iter().map(wanted).collect()
 }
 
-/// The kernel's own rule (dev_valid_name): 15 bytes, without `/`, `:` and white space.
+/// Applies the kernel's `dev_valid_name` rule: at most 15 bytes, with no `/`, `:` or whitespace.
 fn is_name(name: &str) -> bool {
     let plain = |c: char| !matches!(c, '/' | ':') && !c.is_ascii_whitespace() && c != '\0';
     (1..=15).contains(&name.len()) && name != "." && name != ".." && name.chars().all(plain)
 }
 
-/// Devices that have moved.
+/// Devices that were moved into a container, with the state needed to move them back.
 #[derive(Debug)]
 pub struct MovedDevices {
     host: Socket,
@@ -77,15 +85,20 @@ struct Device {
 }
 
 impl MovedDevices {
-    /// Moves devices to a namespace, with their permanent addresses, and brings them up. All or none.
+    /// Moves devices and their permanent addresses into the `target` namespace and brings them up.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the namespace cannot be entered, a device is missing, its new name is taken, or a netlink
+    /// request fails. Devices already moved are returned to the host.
     pub fn all(wanted: &[PlannedDevice], target: &OwnedFd) -> Result<MovedDevices> {
-        let words = || "reach the container's network namespace".to_owned();
+        let words = || "enter the container's network namespace".to_owned();
         let own = namespace::open(std::path::Path::new("/proc/self/ns/net")).context(words)?;
         let host = Socket::route().context(words)?;
         namespace::join(target, Namespaces::NETWORK).context(words)?;
         let inside = Socket::route().context(words);
         namespace::join(&own, Namespaces::NETWORK)
-            .context(|| "return to the own network namespace".to_owned())?;
+            .context(|| "return to the original network namespace".to_owned())?;
         let mut moved = MovedDevices { host, inside: inside?, own, devices: Vec::new() };
         for device in wanted {
             if let Err(error) = moved.one(device, target.as_fd()) {
@@ -100,24 +113,23 @@ impl MovedDevices {
         let words = || format!("move network device {} to the container", wanted.name);
         let before = self.host.link(&wanted.name).context(words)?.ok_or_else(|| Error::Config {
             field: "linux.netDevices".into(),
-            problem: format!("there is no network device {:?}", wanted.name),
+            problem: format!("no such network device {:?}", wanted.name),
         })?;
         let links = self.inside.links().context(words)?;
         if links.iter().any(|link| link.name == wanted.new_name) {
             return Err(Error::Config {
                 field: "linux.netDevices".into(),
-                problem: format!("the container has a network device {:?} already", wanted.new_name),
+                problem: format!("the container already has a network device {:?}", wanted.new_name),
             });
         }
         let known: Vec<u32> = links.iter().map(|link| link.index).collect();
         let addresses = self.host.save_addresses(before.index).context(words)?;
-        // It goes down before the move, so that nothing on the host still uses it. The name changes together
-        // with the namespace.
+        // Bring the device down first so that the host stops using it. One request then moves and renames it.
         self.host.request(link::change(before.index, up(false))).context(words)?;
         let change = Change { netns: Some(target), name: Some(&wanted.new_name), ..Change::default() };
         let change = self.host.request(link::change(before.index, change));
-        // The index changes if another device has it, and the kernel chooses a name with `%d`. A device whose
-        // new name is refused may have moved anyway.
+        // Look the device up again: its index changes on a collision, the kernel expands `%d`, and it may
+        // have moved even if the rename failed.
         let links = self.inside.links().context(words)?;
         let is_it = |name: &str| name == wanted.name || matches_name(name, &wanted.new_name);
         let Some(new) = links.iter().find(|link| !known.contains(&link.index) && is_it(&link.name)) else {
@@ -134,7 +146,7 @@ impl MovedDevices {
         self.inside.request(link::change(new.index, up(true))).context(words)
     }
 
-    /// Moves everything back as far as possible. The caller already reports that the creation failed.
+    /// Moves the devices back to the host after a failed creation, ignoring errors.
     pub fn undo(mut self) {
         for device in self.devices.drain(..).rev() {
             let _ = self.inside.request(link::change(device.index, up(false)));
@@ -155,11 +167,11 @@ fn up(up: bool) -> Change<'static> {
     Change { up: Some(up), ..Change::default() }
 }
 
-/// Gives a device on the host the settings that it lost in the move.
+/// Restores a host device's link state and addresses.
 fn put_back(socket: &mut Socket, index: u32, was_up: bool, addresses: &[SavedAddress]) {
     let _ = socket.request(link::change(index, up(was_up)));
     for address in addresses {
-        // One that is there still is left as it is.
+        // Fails harmlessly if the address is still assigned.
         let _ = socket.request(address.add(index));
     }
 }

@@ -1,6 +1,5 @@
-//! Forwards the readiness protocol of systemd (sd_notify(3)). The container gets a socket of its own. The
-//! process that started the runtime with NOTIFY_SOCKET learns when the container is ready, and which process
-//! it is.
+//! Proxies systemd readiness notifications (sd_notify(3)). The container gets its own socket, and its
+//! readiness and PID are forwarded to the runtime's `NOTIFY_SOCKET`.
 
 use std::{
     fs, io,
@@ -22,24 +21,28 @@ use crate::{
     oci::{Mount, Spec},
 };
 
-/// Folder beside the state of a container, which the container sees as [`CONTAINER_DIR`].
+/// Subdirectory of the state directory that is mounted at [`CONTAINER_DIR`].
 const DIR: &str = "notify";
 
-/// Name of the socket in it.
+/// Name of the socket in [`DIR`].
 const SOCKET: &str = "notify.sock";
 
-/// Where the container sees the folder, as with runc.
+/// Mount point in the container, the same as in runc.
 const CONTAINER_DIR: &str = "/run/notify";
 
-/// Longest message that is read. Everything after READY=1 is ignored.
+/// Maximum notification size in bytes.
 const MAX_MESSAGE_LEN: usize = 4096;
 
-/// NOTIFY_SOCKET of this process.
+/// Returns this process's `NOTIFY_SOCKET`, if it is set and not empty.
 pub fn of_caller() -> Option<String> {
     std::env::var("NOTIFY_SOCKET").ok().filter(|path| !path.is_empty())
 }
 
-/// Makes the folder of a new container, and shows it to the container.
+/// Creates the notify directory under `dir`, and adds its mount and `NOTIFY_SOCKET` to `spec`.
+///
+/// # Errors
+///
+/// Fails if the directory already exists or cannot be created.
 pub fn prepare(dir: &Path, spec: &mut Spec) -> Result<()> {
     let outside = dir.join(DIR);
     fs::DirBuilder::new().mode(0o755).create(&outside).context(|| format!("create {}", outside.display()))?;
@@ -56,7 +59,7 @@ pub fn prepare(dir: &Path, spec: &mut Spec) -> Result<()> {
     Ok(())
 }
 
-/// The socket of a container that is about to start.
+/// The socket that receives a container's readiness notification.
 #[derive(Debug)]
 pub struct Notify {
     socket: UnixDatagram,
@@ -65,32 +68,45 @@ pub struct Notify {
 }
 
 impl Notify {
-    /// Listens for a prepared container; none if it was not prepared, or if nobody waits for its message.
+    /// Binds the container's notify socket. Returns `None` if [`prepare`] was not called or `NOTIFY_SOCKET`
+    /// is not set.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the socket cannot be bound or its permissions cannot be set.
     pub fn listen(dir: &Path) -> Result<Option<Notify>> {
         let path = dir.join(DIR).join(SOCKET);
         let Some(caller) = of_caller() else { return Ok(None) };
         if !dir.join(DIR).is_dir() {
             return Ok(None);
         }
-        let words = || format!("listen at {}", path.display());
-        // Only the container and the host's root can reach the folder.
+        let words = || format!("listen on {}", path.display());
+        // Mode 0777 is safe because only the container and host root can access the directory.
         let bind = crate::start_socket::bind_datagram(&dir.join(DIR), SOCKET);
         let socket = UnixDatagram::from(bind.context(words)?);
         fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).context(words)?;
         Ok(Some(Notify { socket, path, caller }))
     }
 
-    /// Waits until the container is ready, or is gone. Then it forwards the message with the id of the
-    /// container's process. The service manager must watch that process after this command has ended.
+    /// Waits until the container is ready or exits. Readiness is forwarded with `MAINPID`, so that the
+    /// service manager tracks the container after the runtime exits.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the notification cannot be received or the caller's socket is unreachable.
     pub fn await_ready(self, pid: i32, pidfd: impl AsFd) -> Result<()> {
-        let words = || format!("pass the readiness of process {pid} on to {}", self.caller);
+        let words = || format!("forward the readiness of process {pid} to {}", self.caller);
         if self.wait(pidfd.as_fd()).context(words)? {
             self.send(&format!("READY=1\nMAINPID={pid}\n")).context(words)?;
         }
         Ok(())
     }
 
-    /// Reads the container's messages, and forwards readiness; true when that is done.
+    /// Reads one notification and forwards it if it contains `READY=1`. Returns whether it did.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the notification cannot be received or the caller's socket is unreachable.
     pub fn forward(&self) -> io::Result<bool> {
         let ready = self.is_ready()?;
         if ready {
@@ -99,7 +115,8 @@ impl Notify {
         Ok(ready)
     }
 
-    /// Reads one message. Only this part of a container's messages goes to the host's service manager.
+    /// Reads one notification and returns whether it contains `READY=1`. Nothing else is forwarded to the
+    /// host.
     fn is_ready(&self) -> io::Result<bool> {
         let mut buffer = [0_u8; MAX_MESSAGE_LEN];
         let length = self.socket.recv(&mut buffer)?;
@@ -127,7 +144,7 @@ impl Notify {
 
     fn send(&self, message: &str) -> io::Result<()> {
         let socket = UnixDatagram::unbound()?;
-        // A name that begins with @ is in the abstract name space (sd_notify(3)).
+        // A leading @ denotes an abstract socket (sd_notify(3)).
         let address = match self.caller.strip_prefix('@') {
             Some(name) => SocketAddr::from_abstract_name(name)?,
             None => SocketAddr::from_pathname(&self.caller)?,
@@ -144,7 +161,7 @@ impl AsFd for Notify {
 
 impl Drop for Notify {
     fn drop(&mut self) {
-        // The folder goes with the container.
+        // The directory is removed with the container's state.
         let _ = fs::remove_file(&self.path);
     }
 }

@@ -1,8 +1,8 @@
-//! The null device in the form that a container may have: the host's own, through a read-only mount.
+//! Exposes the host's `/dev/null` to containers through a read-only mount.
 //!
-//! The host's node belongs to root, and so does a container without a user namespace. Through a descriptor or
-//! a writable bind mount, it could change the mode or owner of `/dev/null` for the whole machine. A read-only
-//! mount prevents that, and the device can still be read and written.
+//! Without a user namespace, container root owns the host's device node. Given a file descriptor or a
+//! writable bind mount, it could change the node's mode or owner for the whole host. A read-only mount
+//! prevents that while still allowing reads and writes.
 
 use std::{
     os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
@@ -21,13 +21,17 @@ use crate::{
     privilege::Privilege,
 };
 
-/// Whether it is the null device.
+/// Returns whether `stat` describes the null device.
 pub fn is_null(stat: &Stat) -> bool {
-    // The numbers are those of Documentation/admin-guide/devices.txt.
+    // Device numbers from Documentation/admin-guide/devices.txt.
     FileType::from_raw_mode(stat.st_mode).is_char_device() && stat.st_rdev == rustix::fs::makedev(1, 3)
 }
 
-/// The host's /dev/null, verified (CVE-2025-31133), as the source for [`cloned`].
+/// Opens the host's /dev/null as the source for [`cloned`].
+///
+/// # Errors
+///
+/// Fails if the path cannot be opened or is not the null device (CVE-2025-31133).
 pub fn of_host() -> Result<OwnedFd> {
     let words = || "open the host's /dev/null".to_owned();
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -41,31 +45,44 @@ pub fn of_host() -> Result<OwnedFd> {
     Ok(null)
 }
 
-/// A read-only mount of it.
+/// Creates a detached, read-only bind mount of `null`.
+///
+/// # Errors
+///
+/// Fails if the kernel rejects the mount, for example for lack of privileges.
 pub fn cloned(null: impl AsFd) -> Result<DetachedMount> {
-    let words = || "make a read-only mount of /dev/null".to_owned();
+    let words = || "create a read-only mount of /dev/null".to_owned();
     let tree = DetachedMount::bind_fd(null.as_fd(), Depth::This, Path::new("/dev/null")).context(words)?;
     tree.set(Depth::This, Attributes::read_only()).context(words)?;
     Ok(tree)
 }
 
-/// Opens it for the standard streams of a container.
+/// Opens /dev/null through a read-only mount, for use as container stdio.
+///
+/// # Errors
+///
+/// Fails if the host's /dev/null is not the null device or cannot be mounted and reopened.
 pub fn open(access: OFlags) -> Result<OwnedFd> {
     let tree = cloned(of_host()?)?;
     let path = format!("/proc/self/fd/{}", tree.as_fd().as_raw_fd());
     rustix::fs::open(path, access | OFlags::CLOEXEC, Mode::empty()).context(|| "open /dev/null".to_owned())
 }
 
-/// Replaces standard descriptors of this process that are the null device, before a container inherits them.
+/// Reopens any standard stream that refers to /dev/null through a read-only mount, before a container
+/// inherits it.
+///
+/// # Errors
+///
+/// Fails if [`open`] fails or a file descriptor cannot be replaced.
 pub fn shield_stdio() -> Result<()> {
     if Privilege::current() == Privilege::User {
-        // An ordinary user's container has no right over it that it could misuse.
+        // A rootless container has no permission to modify the device node.
         return Ok(());
     }
     let stdio = [rustix::stdio::stdin(), rustix::stdio::stdout(), rustix::stdio::stderr()];
     for (number, fd) in (0..).zip(stdio) {
-        let words = || format!("replace descriptor {number}");
-        // One that is closed stays so.
+        let words = || format!("replace file descriptor {number}");
+        // Closed file descriptors stay closed.
         if !rustix::fs::fstat(fd).is_ok_and(|stat| is_null(&stat)) {
             continue;
         }
@@ -75,11 +92,15 @@ pub fn shield_stdio() -> Result<()> {
     Ok(())
 }
 
-/// Replaces standard descriptors of this process that are the null device by the container's own device, if
-/// it has one. Call this in the container's root, with the host's /proc.
+/// Reopens any standard stream that refers to /dev/null using the container's own device node, if it has one.
+/// Call this inside the container's root, passing the host's /proc.
 ///
-/// A program may look for the mount of its descriptors, as criu does, but the host's device is on no mount of
-/// the container.
+/// Tools such as CRIU look up each file descriptor's mount, and the host's node is not on any of the
+/// container's mounts.
+///
+/// # Errors
+///
+/// Fails if a file descriptor cannot be inspected or replaced.
 pub fn adopt(proc: BorrowedFd<'_>) -> Result<()> {
     let stdio = [rustix::stdio::stdin(), rustix::stdio::stdout(), rustix::stdio::stderr()];
     let mut own = None;
@@ -87,11 +108,11 @@ pub fn adopt(proc: BorrowedFd<'_>) -> Result<()> {
         if !rustix::fs::fstat(fd).is_ok_and(|stat| is_null(&stat)) {
             continue;
         }
-        let words = || format!("replace descriptor {number}");
+        let words = || format!("replace file descriptor {number}");
         let Some(own) = own.get_or_insert_with(of_container) else { return Ok(()) };
         let access = rustix::fs::fcntl_getfl(fd).context(words)? & OFlags::ACCMODE;
         let path = format!("self/fd/{}", own.as_raw_fd());
-        // If its mount or the container's device rules forbid this, the host's device stays.
+        // Keep the host's device if mount flags or device rules deny the open.
         if let Ok(opened) = rustix::fs::openat(proc, path, access | OFlags::CLOEXEC, Mode::empty()) {
             process::place_fd(opened.as_fd(), number).context(words)?;
         }
@@ -99,7 +120,8 @@ pub fn adopt(proc: BorrowedFd<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The null device of this process's root. A link of that name is not followed.
+/// Opens /dev/null in the current root without following a symlink. Returns `None` unless it is the null
+/// device.
 fn of_container() -> Option<OwnedFd> {
     let null = Root::open("/").ok()?.open_path("/dev/null", Links::Keep).ok()?;
     rustix::fs::fstat(&null).is_ok_and(|stat| is_null(&stat)).then_some(null)

@@ -1,6 +1,7 @@
-//! The OCI runtime specification (1.2) as types: `config.json`, the process document of `exec`, and the state.
+//! Types for the OCI runtime specification 1.2: `config.json`, the process file for `exec`, and the container
+//! state.
 //!
-//! Unknown fields are ignored, absent fields take their empty value, and nothing empty is written.
+//! Unknown fields are ignored, missing fields take their default value, and empty fields are not serialized.
 
 mod linux;
 mod process;
@@ -32,28 +33,28 @@ pub const OCI_VERSION: &str = "1.2.0";
 pub struct Spec {
     /// Version of the specification that the bundle was written for.
     pub oci_version: String,
-    /// Where the root file system is.
+    /// The container's root file system.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<Root>,
     /// The container's process; may be absent until `start`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub process: Option<Process>,
-    /// Host name inside the uts namespace.
+    /// Hostname in the UTS namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
-    /// Domain name inside the uts namespace.
+    /// Domain name in the UTS namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub domainname: Option<String>,
-    /// Mounts, in the order in which they are made.
+    /// Mounts, in the order they are applied.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub mounts: Vec<Mount>,
-    /// Programs that run at points of the life cycle.
+    /// Lifecycle hooks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hooks: Option<Hooks>,
-    /// Free metadata.
+    /// Arbitrary key-value metadata.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// What is particular to Linux.
+    /// Linux-specific configuration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub linux: Option<Linux>,
 }
@@ -61,32 +62,32 @@ pub struct Spec {
 /// An `ociVersion` that this runtime does not accept.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VersionError {
-    /// It has another major version.
-    #[error("{0} is not supported: this runtime follows {OCI_VERSION}")]
+    /// The major version is not supported.
+    #[error("{0} is not supported: this runtime implements {OCI_VERSION}")]
     Unsupported(String),
-    /// It is not a semantic version.
-    #[error("{0:?} is no version such as {OCI_VERSION}")]
+    /// The value is not a semantic version.
+    #[error("invalid version {0:?}: expected a version such as {OCI_VERSION}")]
     Malformed(String),
 }
 
-/// A document of the specification could not be read or written.
+/// An error loading an OCI JSON document.
 #[derive(Debug, thiserror::Error)]
 pub enum DocumentError {
     /// The file cannot be read.
-    #[error("read {path}")]
+    #[error("failed to read {path}")]
     Read {
-        /// The file.
+        /// Path of the document.
         path: PathBuf,
-        /// Why not.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// The file is not the JSON that is expected.
-    #[error("parse {path}")]
+    /// The file is not valid JSON or does not match the schema.
+    #[error("failed to parse {path}")]
     Parse {
-        /// The file.
+        /// Path of the document.
         path: PathBuf,
-        /// Where and why.
+        /// The underlying JSON error.
         #[source]
         source: serde_json::Error,
     },
@@ -94,20 +95,25 @@ pub enum DocumentError {
 
 impl Spec {
     /// Reads `config.json` from a bundle.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is missing, unreadable or malformed.
     pub fn load(bundle: &Path) -> Result<Spec, DocumentError> {
         read_document(&bundle.join("config.json"))
     }
 
-    /// Says what is wrong with the version, if it is not SemVer or has another major version than this
-    /// runtime supports.
+    /// Validates `ociVersion`. Like runc, accepts a missing version, which is common in hand-written specs.
     ///
-    /// A configuration without a version, as people write them by hand, counts as this version, as with runc.
+    /// # Errors
+    ///
+    /// Fails if the version is not valid SemVer or its major version is not 1.
     pub fn check_version(&self) -> Result<(), VersionError> {
         let version = self.oci_version.as_str();
         if version.is_empty() {
             return Ok(());
         }
-        // Pre-release and build do not affect compatibility.
+        // Pre-release and build metadata do not affect compatibility.
         let core = version.split(['-', '+']).next().unwrap_or_default();
         let numbers: Option<Vec<u32>> = core.split('.').map(|part| part.parse().ok()).collect();
         match numbers.as_deref() {
@@ -123,10 +129,14 @@ fn read_document<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, Docum
     parse(&bytes).map_err(|source| DocumentError::Parse { path: path.into(), source })
 }
 
-/// Reads a document. `null` counts as absent, as in Go's package `encoding/json`, which writes most documents
-/// and reads them in other runtimes.
+/// Parses an OCI document. `null` fields are treated as absent, for compatibility with Go's `encoding/json`,
+/// which most engines and runtimes use.
+///
+/// # Errors
+///
+/// Fails if `bytes` is not valid JSON or does not match `T`.
 pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
-    // Hardly any document has a null, so this avoids a second pass without need.
+    // Nulls are rare, so strip them only if the first pass fails.
     match serde_json::from_slice(bytes) {
         Err(first) if first.is_data() && bytes.windows(4).any(|window| window == b"null") => {
             let mut value: serde_json::Value = serde_json::from_slice(bytes)?;
@@ -139,7 +149,7 @@ pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
     }
 }
 
-/// Removes members that are `null`; false if there are none.
+/// Recursively removes `null` object members. Returns whether any were removed.
 fn drop_nulls(value: &mut serde_json::Value) -> bool {
     match value {
         serde_json::Value::Object(members) => {
@@ -166,73 +176,74 @@ fn drop_nulls(value: &mut serde_json::Value) -> bool {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Root {
-    /// The folder; relative to the bundle.
+    /// Path of the rootfs directory, absolute or relative to the bundle.
     pub path: PathBuf,
-    /// Whether the container sees it read-only.
+    /// Whether the rootfs is mounted read-only.
     #[serde(skip_serializing_if = "is_false")]
     pub readonly: bool,
 }
 
-/// One mount.
+/// A file system to mount in the container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Mount {
-    /// Where, absolute inside the container.
+    /// Absolute path of the mount point in the container.
     pub destination: String,
-    /// Type of the file system; `bind` or none for a bind mount.
+    /// File system type. `bind` or absent for a bind mount.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// Device or folder. For a bind mount, a relative path is relative to the bundle.
+    /// Source device or path. For a bind mount, a relative path is resolved against the bundle.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
-    /// Options as fstab writes them.
+    /// Mount options in fstab(5) syntax.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub options: Vec<String>,
-    /// User ids of an id-mapped mount.
+    /// UID mappings for an ID-mapped mount.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub uid_mappings: Vec<IdMapping>,
-    /// Group ids of an id-mapped mount.
+    /// GID mappings for an ID-mapped mount.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gid_mappings: Vec<IdMapping>,
 }
 
-/// Programs, by the point of the life cycle at which they run.
+/// Hooks for each stage of the container lifecycle.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Hooks {
-    /// The old name for the hooks at `create_runtime`.
+    /// Deprecated equivalent of `create_runtime`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub prestart: Vec<Hook>,
-    /// In the runtime's namespaces, when the container's namespaces exist, before pivot_root.
+    /// Hooks run in the runtime's namespaces, after the container's namespaces are created and before
+    /// pivot_root.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub create_runtime: Vec<Hook>,
-    /// In the container's namespaces, before pivot_root.
+    /// Hooks run in the container's namespaces before pivot_root.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub create_container: Vec<Hook>,
-    /// In the container's namespaces, before the user's process.
+    /// Hooks run in the container's namespaces just before its command.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub start_container: Vec<Hook>,
-    /// In the runtime's namespaces, after the user's process has started.
+    /// Hooks run in the runtime's namespaces after the container's command has started.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub poststart: Vec<Hook>,
-    /// In the runtime's namespaces, after the container is deleted.
+    /// Hooks run in the runtime's namespaces after the container is deleted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub poststop: Vec<Hook>,
 }
 
-/// One program of a hook.
+/// A command to run as a lifecycle hook.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Hook {
-    /// Absolute path of the program.
+    /// Absolute path of the executable.
     pub path: PathBuf,
-    /// Its argv, with argv\[0\].
+    /// Arguments, including `argv[0]`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub args: Vec<String>,
-    /// Its environment.
+    /// Environment variables as `NAME=value`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
-    /// Seconds after which it is killed and counts as failed.
+    /// Seconds after which the hook is killed and treated as failed. `None` means no timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<u32>,
 }
@@ -241,34 +252,34 @@ pub struct Hook {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Status {
-    /// Being made.
+    /// The container is being created.
     Creating,
-    /// Made; the user's process has not started.
+    /// The container has been created, but its command has not started.
     Created,
-    /// The user's process runs.
+    /// The container's command is running.
     Running,
-    /// The user's process is frozen.
+    /// The container's processes are frozen.
     Paused,
-    /// The user's process has ended.
+    /// The container's init process has exited.
     Stopped,
 }
 
-/// What `state` prints and hooks read from their standard input.
+/// OCI container state, printed by `state` and passed to hooks on stdin.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct State {
     /// Version of the specification.
     pub oci_version: String,
-    /// Name of the container.
+    /// Container ID.
     pub id: String,
-    /// Where in its life it is.
+    /// Current lifecycle status.
     pub status: Status,
-    /// Process id in the runtime's pid namespace; absent when stopped.
+    /// PID of the init process in the runtime's PID namespace. Absent when stopped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pid: Option<i32>,
-    /// The bundle.
+    /// Absolute path of the bundle directory.
     pub bundle: PathBuf,
-    /// From the configuration.
+    /// Annotations copied from the spec.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 }
@@ -290,7 +301,7 @@ mod tests {
         }
         assert!(check("2.0.0").unwrap_err().to_string().contains("not supported"));
         for version in ["1", "1.0", "newest", "1.x.0", "1.0.0.0", "-1.0.0"] {
-            assert!(check(version).unwrap_err().to_string().contains("no version"), "{version}");
+            assert!(check(version).unwrap_err().to_string().contains("invalid version"), "{version}");
         }
     }
 
@@ -319,7 +330,7 @@ mod tests {
         let spec: Spec = parse(text).unwrap();
         assert_eq!(spec.process.unwrap().args, ["a"]);
         assert_eq!(spec.linux.unwrap().namespaces.len(), 1);
-        // If a null is not the reason, errors keep their position.
+        // Errors unrelated to nulls keep their line and column.
         let error = parse::<Spec>(br#"{"hostname":"null","mounts":7}"#).unwrap_err();
         assert!(error.to_string().contains("line 1 column"), "{error}");
     }

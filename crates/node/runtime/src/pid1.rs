@@ -1,7 +1,7 @@
-//! `gantry-runtime init`: a first process for containers whose program does not reap. It passes signals on,
-//! reaps, and exits with the program's code.
+//! `gantry-runtime init`: a minimal PID 1, like tini. It forwards signals, reaps zombies and exits with the
+//! command's exit code.
 //!
-//! It runs inside any image and relies on nothing in it, not even /proc.
+//! It runs in any image and depends on nothing in it, not even /proc.
 
 mod function;
 
@@ -21,13 +21,14 @@ use rustix::{
 
 use crate::{error::Error, inherited_fds, program};
 
-/// The first argument of the child that becomes a program with listening sockets.
+/// Internal flag that tells a re-executed child to set `LISTEN_PID` and exec the command.
 const ACTIVATED: &str = "--activated";
 
-/// Runs the command and returns its exit code. Containers of functions tell it more by their environment.
+/// Runs the command and returns its exit code. Function containers select additional modes through
+/// environment variables.
 pub fn run(args: Vec<OsString>) -> i32 {
     let failed = |operation: &str, error: io::Error| {
-        eprintln!("gantry-runtime init: {operation}: {error}");
+        eprintln!("gantry-runtime init: failed to {operation}: {error}");
         125
     };
     if let [word, program, rest @ ..] = &args[..]
@@ -40,7 +41,8 @@ pub fn run(args: Vec<OsString>) -> i32 {
     }
     let port = std::env::var(LISTEN_ENV).ok().and_then(|port| port.parse().ok());
     if let Some(port) = port {
-        return function::hold(port).map_or_else(|error| failed("hold the function's port", error), |()| 0);
+        return function::hold(port)
+            .map_or_else(|error| failed("listen on the function's port", error), |()| 0);
     }
     if std::env::var_os(AWAIT_ENV).is_none() {
         return run_with(args, Vec::new());
@@ -48,7 +50,7 @@ pub fn run(args: Vec<OsString>) -> i32 {
     match function::variables() {
         Ok(Some(variables)) => run_with(args, variables),
         Ok(None) => 0,
-        Err(error) => failed("read the variables of the call", error),
+        Err(error) => failed("read the invocation's environment", error),
     }
 }
 
@@ -60,7 +62,7 @@ fn run_with(mut args: Vec<OsString>, variables: Vec<(OsString, OsString)>) -> i3
         eprintln!("usage: gantry-runtime init [--] COMMAND [ARGUMENT...]");
         return 125;
     };
-    // Every signal except those that the kernel sends because of a fault of this process itself.
+    // Handle all signals except uncatchable ones, synchronous faults and the two reserved by libc.
     let taken: Vec<i32> = (1..=64)
         .filter(|signal| {
             ![
@@ -89,7 +91,7 @@ fn run_with(mut args: Vec<OsString>, variables: Vec<(OsString, OsString)>) -> i3
         Ok((signals, child)) => {
             take_terminal(child);
             supervise(&signals, child).unwrap_or_else(|error| {
-                eprintln!("gantry-runtime init: wait for {}: {error}", program.to_string_lossy());
+                eprintln!("gantry-runtime init: failed to wait for {}: {error}", program.to_string_lossy());
                 125
             })
         }
@@ -97,8 +99,8 @@ fn run_with(mut args: Vec<OsString>, variables: Vec<(OsString, OsString)>) -> i3
     }
 }
 
-/// A program takes listening sockets only if LISTEN_PID is its own id, which nobody knows before the fork. So the child
-/// first runs this executable again.
+/// Builds the child command. Socket activation requires `LISTEN_PID` to be the child's PID, which is unknown
+/// before the fork, so the child first re-executes this binary to set it.
 fn command(program: &OsStr) -> Command {
     let own = std::env::args_os().next().filter(|_| inherited_fds::activation() > 0);
     let Some(own) = own else { return Command::new(program) };
@@ -107,14 +109,15 @@ fn command(program: &OsStr) -> Command {
     command
 }
 
-/// Says why a program does not run, and returns the exit code for it.
+/// Prints an exec failure and returns the corresponding exit code.
 fn refused(program: &OsStr, error: &io::Error) -> i32 {
     let error: Error = program::refused(&program.to_string_lossy(), error);
     eprintln!("gantry-runtime init: {}", gantry_model::error::chain(&error));
     error.exit_code()
 }
 
-/// Gives the terminal, if there is one, to the program's process group, so that its keys reach it.
+/// Makes the child's process group the terminal's foreground group, so that it receives keyboard input and
+/// signals.
 fn take_terminal(child: u32) {
     let stdin = rustix::stdio::stdin();
     if let (true, Some(group)) = (rustix::termios::isatty(stdin), Pid::from_raw(child.cast_signed())) {
@@ -137,14 +140,14 @@ fn supervise(signals: &SignalFd, child: u32) -> io::Result<i32> {
                     return Ok(code);
                 }
             } else {
-                // The program may have ended just now.
+                // The command may have already exited.
                 let _ = process::signal_group(child, signal);
             }
         }
     }
 }
 
-/// Reaps everything that has ended. Returns the exit code if the program is among it.
+/// Reaps all exited children. Returns the exit code of `child` if it was one of them.
 fn reap(child: i32) -> io::Result<Option<i32>> {
     let mut code = None;
     loop {

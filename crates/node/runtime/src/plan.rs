@@ -1,5 +1,4 @@
-//! Everything that is decided about a container before its first process exists, so that this process only
-//! carries it out.
+//! Validates a spec and resolves it into a [`Plan`] before the init process is created.
 
 mod mounts;
 mod namespaces;
@@ -33,23 +32,23 @@ pub use namespaces::{JoinedNamespace, NamespacePlan, flag_of, joined, path_of};
 pub use process::check_process;
 use sysctls::Sysctl;
 
-/// Standard input, output and error of the program.
+/// Source of a container process's standard streams.
 #[derive(Debug)]
 pub enum Stdio {
-    /// Those of the runtime.
+    /// Inherit the runtime's streams.
     Inherit,
-    /// Given ones, in this order.
+    /// Use these file descriptors as stdin, stdout and stderr.
     Given([OwnedFd; 3]),
-    /// A terminal of the container. The caller gets its master.
+    /// Allocate a PTY in the container and return its master to the caller.
     Terminal,
 }
 
-/// Who gives the start order.
+/// The source of the init process's start request.
 #[derive(Debug)]
 pub enum StartTrigger {
-    /// The runtime, through the channel.
+    /// The creating process, over the synchronization channel.
     Channel,
-    /// Whoever connects to this socket.
+    /// A later `start` command, which connects to this listening socket.
     Socket(OwnedFd),
 }
 
@@ -57,31 +56,31 @@ pub enum StartTrigger {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Keyring {
-    /// One of the container's own.
+    /// Create a keyring for the container.
     #[default]
     New,
-    /// That of the caller.
+    /// Keep the caller's keyring.
     Inherited,
 }
 
-/// Capability sets.
+/// The resolved capability sets of a process (capabilities(7)).
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CapabilitySets {
-    /// Upper limit.
+    /// Upper bound on the capabilities gained through execve(2).
     pub bounding: CapSet,
-    /// In force.
+    /// Capabilities used for permission checks.
     pub effective: CapSet,
-    /// Inherited.
+    /// Capabilities retained when executing a file that also marks them inheritable.
     pub inheritable: CapSet,
-    /// May be put in force.
+    /// Capabilities that the process may make effective.
     pub permitted: CapSet,
-    /// Kept.
+    /// Capabilities retained when executing unprivileged files.
     pub ambient: CapSet,
 }
 
 impl CapabilitySets {
-    /// From names. Capabilities that this kernel does not know, or that the runtime itself does not have (in
-    /// a virtual machine or a container with fewer), are left out. An unknown name is reported, as with runc.
+    /// Resolves capability names, dropping those that the kernel does not support or the runtime itself
+    /// lacks, for example in a nested container. Like runc, logs a warning for unknown names.
     pub fn from_oci(sets: Option<&Capabilities>) -> CapabilitySets {
         let Some(sets) = sets else { return CapabilitySets::default() };
         let all = CapSet::permitted();
@@ -110,88 +109,93 @@ impl CapabilitySets {
     }
 }
 
-/// The whole plan.
+/// The validated settings and open host resources that init needs to set up a container.
 #[derive(Debug)]
 pub struct Plan {
-    /// Name of the container.
+    /// Container ID.
     pub id: String,
-    /// The bundle.
+    /// Path of the bundle directory.
     pub bundle: PathBuf,
-    /// The configuration.
+    /// The bundle's parsed `config.json`.
     pub spec: Spec,
-    /// Namespaces.
+    /// Namespaces to create and join.
     pub namespaces: NamespacePlan,
     /// Root file system.
     pub root: RootSource,
-    /// Kernel parameters.
+    /// Validated sysctls to write.
     pub sysctls: Vec<Sysctl>,
     /// SELinux label of new file systems, if the host has SELinux.
     pub mount_label: Option<String>,
-    /// Mounts.
+    /// Mounts, in the order they are applied.
     pub mounts: Vec<PlannedMount>,
-    /// Filter.
+    /// Compiled seccomp filter, if the spec has one.
     pub filter: Option<Filter>,
-    /// Capabilities.
+    /// Capability sets of the container process.
     pub capabilities: CapabilitySets,
-    /// The container's cgroup, as it is shown.
+    /// The cgroup to mount inside the container.
     pub group: Cgroup,
-    /// Whether the container is moved to it. Otherwise it is already there, with its runtime.
+    /// Whether init must join `group`. If not, it stays in the runtime's cgroup.
     pub joins_group: bool,
-    /// Standard descriptors.
+    /// Source of the standard streams.
     pub stdio: Stdio,
-    /// Start order.
+    /// Source of the start request.
     pub gate: StartTrigger,
-    /// Size of the terminal if the configuration does not specify it.
+    /// Terminal rows and columns to use if the spec does not set a size.
     pub console_size: Option<(u16, u16)>,
-    /// Descriptors after the third that the program keeps.
+    /// File descriptors that the container inherits in addition to stdio.
     pub inherited: InheritedFds,
-    /// Session keyring.
+    /// Whether to create a new session keyring.
     pub keyring: Keyring,
-    /// Limits and scheduling.
+    /// Rlimits and scheduling settings.
     pub priority: Priority,
     /// Do not use pivot_root.
     pub no_pivot: bool,
-    /// The kernel kills the program when its parent dies.
+    /// Whether the container receives SIGKILL when its parent process dies.
     pub dies_with_parent: bool,
-    /// The host's /proc.
+    /// Verified handle to the host's /proc.
     pub proc: OwnedFd,
 }
 
-/// The caller's choices besides the configuration.
+/// Container options that come from the caller rather than the spec.
 #[derive(Debug)]
 pub struct LaunchOptions {
-    /// Root file system instead of the bundle's.
+    /// Overlay to use instead of the bundle's rootfs.
     pub overlay: Option<Overlay>,
-    /// Standard descriptors.
+    /// Source of the standard streams.
     pub stdio: Stdio,
-    /// Start order.
+    /// Source of the start request.
     pub gate: StartTrigger,
-    /// Size of the terminal.
+    /// Terminal rows and columns to use if the spec does not set a size.
     pub console_size: Option<(u16, u16)>,
-    /// Descriptors after the third that the program keeps.
+    /// File descriptors that the container inherits in addition to stdio.
     pub inherited: InheritedFds,
-    /// Session keyring.
+    /// Whether to create a new session keyring.
     pub keyring: Keyring,
     /// Do not use pivot_root.
     pub no_pivot: bool,
-    /// The kernel kills the program when its parent dies.
+    /// Whether the container receives SIGKILL when its parent process dies.
     pub dies_with_parent: bool,
-    /// Who makes the cgroup.
+    /// The cgroup driver to use.
     pub manager: CgroupManager,
 }
 
-/// Who makes the cgroups of new containers.
+/// The cgroup driver for new containers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum CgroupManager {
-    /// The runtime itself.
+    /// Write to cgroupfs directly.
     #[default]
     Files,
-    /// systemd, over D-Bus.
+    /// Create a systemd scope over D-Bus.
     Systemd,
 }
 
 impl Plan {
-    /// Decides everything, and opens what the first process will need from the host.
+    /// Validates `spec` and opens the host resources that init will need.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spec is invalid or unsupported on this host, the seccomp filter does not compile, or the
+    /// rootfs, a mount source or a namespace cannot be opened.
     pub fn new(id: &str, bundle: &Path, spec: Spec, group: Cgroup, choices: LaunchOptions) -> Result<Plan> {
         spec.check_version().map_err(|problem| config("ociVersion", &problem.to_string()))?;
         let linux = spec.linux.clone().unwrap_or_default();
@@ -245,17 +249,21 @@ impl Plan {
     }
 }
 
-/// Without SELinux, a label would be an option that no file system knows.
+/// Returns the mount label if the host has SELinux. Otherwise file systems would reject the `context` option.
 fn mount_label(linux: &Linux) -> Option<String> {
     let label = linux.mount_label.clone().filter(|label| !label.is_empty());
     label.filter(|_| Path::new("/sys/fs/selinux").exists())
 }
 
-/// The host's /proc, verified (CVE-2025-52881). Everything that is written to /proc goes through it.
+/// Opens the host's /proc, through which all of the container's /proc writes are made.
+///
+/// # Errors
+///
+/// Fails if /proc cannot be opened or is not a procfs mount (CVE-2025-52881).
 pub fn open_proc() -> Result<OwnedFd> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let proc = rustix::fs::open("/proc", flags, Mode::empty()).context(|| "open /proc".to_owned())?;
-    let kind = rustix::fs::fstatfs(&proc).context(|| "examine /proc".to_owned())?.f_type;
+    let kind = rustix::fs::fstatfs(&proc).context(|| "stat /proc".to_owned())?.f_type;
     if kind != rustix::fs::PROC_SUPER_MAGIC {
         return Err(config("host", "/proc is not a proc file system"));
     }

@@ -1,8 +1,7 @@
-//! What a process may use, and when it runs: limits, scheduling, I/O priority, memory nodes, execution
-//! domain.
+//! Per-process rlimits, scheduling, I/O priority, NUMA policy and personality.
 //!
-//! Everything is decided ([`Priority::new`]) while the runtime can still refuse a configuration. The process
-//! itself applies it.
+//! The runtime validates these settings up front with [`Priority::new`], and the container process applies
+//! them.
 
 use gantry_linux::{
     rlimit::RlimitResource,
@@ -14,7 +13,7 @@ use crate::{
     oci::{IoPriority, Linux, MemoryPolicy, Personality, Process, Rlimit, Scheduler},
 };
 
-/// All of it, checked.
+/// Validated rlimits and scheduling settings for a process.
 #[derive(Debug, Default)]
 pub struct Priority {
     limits: Vec<(RlimitResource, Rlimit)>,
@@ -30,7 +29,12 @@ fn config(field: &str, problem: String) -> Error {
 }
 
 impl Priority {
-    /// Decides for a process of a container with this Linux part.
+    /// Validates the settings in `process` and in the spec's `linux` section.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Config`] for an unknown name, a duplicate rlimit, a value out of range, or a setting
+    /// that does not apply to the chosen policy.
     pub fn new(process: &Process, linux: Option<&Linux>) -> Result<Priority> {
         let affinity = process.exec_cpu_affinity.clone().unwrap_or_default();
         Ok(Priority {
@@ -43,12 +47,21 @@ impl Priority {
         })
     }
 
-    /// The CPUs of an exec before it is in the container's cgroups.
+    /// Applies `execCPUAffinity.initial`. Call this before joining the container's cgroups.
+    ///
+    /// # Errors
+    ///
+    /// Fails if none of the requested CPUs is available.
     pub fn set_initial_affinity(&self) -> Result<()> {
         set_affinity(self.affinity[0].as_ref(), "initial")
     }
 
-    /// The CPUs of an exec once it is there.
+    /// Applies `execCPUAffinity.final`, or resets the affinity if neither list is set. Call this after
+    /// joining the container's cgroups.
+    ///
+    /// # Errors
+    ///
+    /// Fails if none of the requested CPUs is in the container's cpuset.
     pub fn set_final_affinity(&self) -> Result<()> {
         if self.affinity.iter().all(Option::is_none) {
             forget_affinity();
@@ -56,21 +69,33 @@ impl Priority {
         set_affinity(self.affinity[1].as_ref(), "final")
     }
 
-    /// Limits of another process that has no right to raise its own.
+    /// Sets the rlimits of process `pid`, which lacks the privileges to raise them itself.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the process has exited or the kernel rejects a limit.
     pub fn limit_other(&self, pid: i32) -> Result<()> {
         self.limits.iter().try_for_each(|(kind, limit)| {
             kind.set_for(pid, limit.soft, limit.hard).context(|| limit_context(limit))
         })
     }
 
-    /// Limits of the calling process.
+    /// Sets the rlimits of the calling process.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kernel rejects a limit, such as a higher hard limit without `CAP_SYS_RESOURCE`.
     pub fn limit(&self) -> Result<()> {
         self.limits
             .iter()
             .try_for_each(|(kind, limit)| kind.set(limit.soft, limit.hard).context(|| limit_context(limit)))
     }
 
-    /// Everything except limits and affinity, for the calling process.
+    /// Applies the I/O priority, scheduler, memory policy and personality to the calling process.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kernel does not support a setting or the process lacks the privileges for it.
     pub fn schedule(&self) -> Result<()> {
         if let Some((class, level)) = self.io {
             scheduling::set_io_priority(class, level).context(|| "set process.ioPriority".to_owned())?;
@@ -88,10 +113,10 @@ impl Priority {
     }
 }
 
-/// Lets a process of a container run on all CPUs of its cpuset. The caller may be bound to some CPUs, for
-/// example by a unit's `CPUAffinity=`, but that does not concern the container.
+/// Resets the CPU affinity to the whole cpuset, so that the container does not inherit the caller's pinning,
+/// such as a systemd unit's `CPUAffinity=`.
 pub fn forget_affinity() {
-    // If this is refused, the process still runs.
+    // Best effort: the process can still run with the inherited affinity.
     let _ = scheduling::reset_affinity();
 }
 
@@ -127,18 +152,21 @@ fn io_priority(priority: &IoPriority) -> Result<(u16, u16)> {
         "IOPRIO_CLASS_IDLE" => 3,
         other => return Err(config("process.ioPriority.class", format!("{other:?} is unknown"))),
     };
-    // IOPRIO_NR_LEVELS of linux/ioprio.h is 8.
+    // IOPRIO_NR_LEVELS in linux/ioprio.h is 8.
     match u16::try_from(priority.priority) {
         Ok(level @ 0..=7) => Ok((class, level)),
-        _ => Err(config("process.ioPriority.priority", format!("{} is not in 0 to 7", priority.priority))),
+        _ => Err(config(
+            "process.ioPriority.priority",
+            format!("{} is not between 0 and 7", priority.priority),
+        )),
     }
 }
 
-/// Policies by their numbers in linux/sched.h.
+/// Scheduling policies, indexed by their value in linux/sched.h.
 const POLICIES: [&str; 7] =
     ["SCHED_OTHER", "SCHED_FIFO", "SCHED_RR", "SCHED_BATCH", "SCHED_ISO", "SCHED_IDLE", "SCHED_DEADLINE"];
 
-/// Flags by their bits in linux/sched.h.
+/// Scheduling flags, indexed by their bit position in linux/sched.h.
 const SCHEDULER_FLAGS: [&str; 7] = [
     "SCHED_FLAG_RESET_ON_FORK",
     "SCHED_FLAG_RECLAIM",
@@ -157,7 +185,10 @@ fn position(list: &[&str], name: &str, field: &str) -> Result<u32> {
 fn scheduler(scheduler: &Scheduler) -> Result<SchedulerAttributes> {
     let policy = position(&POLICIES, &scheduler.policy, "process.scheduler.policy")?;
     if !(-20..=19).contains(&scheduler.nice) {
-        return Err(config("process.scheduler.nice", format!("{} is not in -20 to 19", scheduler.nice)));
+        return Err(config(
+            "process.scheduler.nice",
+            format!("{} is not between -20 and 19", scheduler.nice),
+        ));
     }
     let real_time = ["SCHED_FIFO", "SCHED_RR"].contains(&scheduler.policy.as_str());
     if scheduler.priority != 0 && !real_time {
@@ -187,7 +218,7 @@ fn scheduler(scheduler: &Scheduler) -> Result<SchedulerAttributes> {
     })
 }
 
-/// Modes by their numbers in linux/mempolicy.h.
+/// Memory policy modes, indexed by their value in linux/mempolicy.h.
 const MEMORY_MODES: [&str; 7] = [
     "MPOL_DEFAULT",
     "MPOL_PREFERRED",
@@ -200,14 +231,13 @@ const MEMORY_MODES: [&str; 7] = [
 
 fn memory_policy(policy: &MemoryPolicy) -> Result<(u32, BitList)> {
     let mut mode = position(&MEMORY_MODES, &policy.mode, "linux.memoryPolicy.mode")?;
-    let nodes = BitList::parse(&policy.nodes).ok_or_else(|| {
-        config("linux.memoryPolicy.nodes", format!("{:?} is no list of nodes", policy.nodes))
-    })?;
+    let nodes = BitList::parse(&policy.nodes)
+        .ok_or_else(|| config("linux.memoryPolicy.nodes", format!("invalid node list {:?}", policy.nodes)))?;
     if nodes.is_empty() != ["MPOL_DEFAULT", "MPOL_LOCAL"].contains(&policy.mode.as_str())
         && !(nodes.is_empty() && policy.mode == "MPOL_PREFERRED")
     {
         let problem =
-            format!("{} nodes go with {}", if nodes.is_empty() { "some" } else { "no" }, policy.mode);
+            format!("must {} empty for {}", if nodes.is_empty() { "not be" } else { "be" }, policy.mode);
         return Err(config("linux.memoryPolicy.nodes", problem));
     }
     for flag in &policy.flags {
@@ -235,7 +265,7 @@ fn cpus(text: Option<String>) -> Result<Option<BitList>> {
     let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
     match BitList::parse(&text) {
         Some(list) if !list.is_empty() => Ok(Some(list)),
-        _ => Err(config("process.execCPUAffinity", format!("{text:?} is no list of CPUs"))),
+        _ => Err(config("process.execCPUAffinity", format!("invalid CPU list {text:?}"))),
     }
 }
 

@@ -1,23 +1,24 @@
-//! The rights of the runtime's caller on this host.
+//! Detects the privilege level that the runtime was started with.
 
 use std::sync::OnceLock;
 
-/// By whom the runtime was called.
+/// The privilege level of the runtime's caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Privilege {
-    /// Root of the host.
+    /// Root in the host's user namespace.
     Root,
-    /// Root of a user namespace, as in a container, or under an engine of an ordinary user.
+    /// Root in another user namespace, such as inside a container or under a rootless engine.
     NamespaceRoot,
-    /// An ordinary user.
+    /// An unprivileged user.
     User,
 }
 
-/// Inode number of the host's own user namespace (PROC_USER_INIT_INO of linux/proc_ns.h).
+/// Inode number of the initial user namespace (`PROC_USER_INIT_INO` in linux/proc_ns.h).
 const HOST_USER_NAMESPACE: u64 = 0xEFFF_FFFD;
 
 impl Privilege {
-    /// The namespace at the start of this process. Later changes do not affect the answer.
+    /// Returns this process's privilege level. The result is cached on first use, so later user or namespace
+    /// changes do not affect it.
     pub fn current() -> Privilege {
         static CURRENT: OnceLock<Privilege> = OnceLock::new();
         *CURRENT.get_or_init(|| {
@@ -26,7 +27,7 @@ impl Privilege {
             }
             match rustix::fs::stat("/proc/self/ns/user") {
                 Ok(stat) if stat.st_ino != HOST_USER_NAMESPACE => Privilege::NamespaceRoot,
-                // A kernel without user namespaces has no other root.
+                // On a kernel without user namespaces, root is always host root.
                 _ => Privilege::Root,
             }
         })

@@ -1,13 +1,18 @@
-//! Finding a container's program, with the messages and exit codes that Docker's users know.
+//! Executable lookup, with Docker-compatible error messages and exit codes.
 
 use std::{fs, io, os::unix::fs::PermissionsExt, path::Path};
 
 use crate::error::{Error, Result};
 
-/// Where to look for programs if the environment has no PATH.
+/// Search path used when the environment has no `PATH`.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Finds the program in the caller's root: as a path if it has a slash, otherwise along PATH.
+/// Resolves `program` in the current root, searching `PATH` unless the name contains a slash.
+///
+/// # Errors
+///
+/// Returns [`Error::NoProgram`] if it is not found, and [`Error::NotExecutable`] if it is a directory or
+/// lacks execute permission.
 pub fn find(program: &str, env: &[String]) -> Result<String> {
     if program.contains('/') {
         return match check(program) {
@@ -22,7 +27,7 @@ pub fn find(program: &str, env: &[String]) -> Result<String> {
     let path = env.iter().rev().find_map(|entry| entry.strip_prefix("PATH=")).unwrap_or(DEFAULT_PATH);
     let mut refused = false;
     for dir in path.split(':') {
-        // An empty element means the working directory, and an image should not decide that.
+        // An empty PATH entry means the working directory.
         let candidate = if dir.is_empty() { format!("./{program}") } else { format!("{dir}/{program}") };
         match check(&candidate) {
             CheckResult::Runs => return Ok(candidate),
@@ -61,7 +66,7 @@ fn denied(program: &str, problem: &str) -> Error {
     Error::NotExecutable { program: program.to_owned(), problem: problem.to_owned() }
 }
 
-/// The reason why execve(2) refused a program that was found.
+/// Converts an execve(2) failure to an error with Docker's message and exit code.
 pub fn refused(program: &str, error: &io::Error) -> Error {
     match error.raw_os_error() {
         // The program exists, so its interpreter or dynamic loader is missing.

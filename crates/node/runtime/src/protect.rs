@@ -1,12 +1,13 @@
-//! Protects the runtime's own file from writes by a container (CVE-2019-5736).
+//! Prevents containers from overwriting the runtime binary (CVE-2019-5736).
 //!
-//! A container can make its first process execute `/proc/self/exe`, and then open that file for writing
-//! through another process. So a runtime that makes containers runs from a detached read-only mount of
-//! itself, which no container can make writable. This takes one clone of a mount and one exec, and no copy. A
-//! daemon that starts many containers keeps such a mount ([`gantry_linux::process::read_only_executable`])
-//! and starts the runtime through it; then nothing is left to do here. The static executable does it at its
-//! entry point ([`gantry_linux::read_only_entry`]). This module handles the other cases: other processors,
-//! dynamically linked executables, ordinary users, and error messages.
+//! A container can make its init process execute `/proc/self/exe` and then open that file for writing from
+//! another process. The runtime therefore runs from a detached read-only mount of its binary, which no
+//! container can make writable. This costs one mount clone and one exec, with no copying.
+//!
+//! The daemon keeps such a mount ([`gantry_linux::process::read_only_executable`]) and launches the runtime
+//! from it, and the static binary re-executes itself at its entry point ([`gantry_linux::read_only_entry`]).
+//! This module covers the remaining cases: other CPU architectures, dynamically linked builds, unprivileged
+//! users and error reporting.
 
 use std::{ffi::OsString, io, os::fd::AsFd, os::unix::ffi::OsStrExt, path::Path};
 
@@ -20,13 +21,19 @@ use crate::{
     privilege::Privilege,
 };
 
-/// Environment variable that marks the second run. If the file system is still writable then, this ends in an
-/// error instead of a loop.
+/// Environment variable that marks the re-executed process, to prevent an exec loop if the binary is still
+/// writable.
 pub(crate) const PROTECTED_ENV: &str = "_GANTRY_RUNTIME_PROTECTED";
 
-/// Makes sure that this program runs from a read-only mount. May replace the process by itself.
+/// Ensures that the runtime runs from a read-only mount or a sealed copy, re-executing it with `args` if
+/// necessary.
+///
+/// # Errors
+///
+/// Fails if the protected executable cannot be created or executed, or if the binary is still writable after
+/// the re-exec.
 pub fn from_overwriting(args: &[OsString]) -> Result<()> {
-    // After the exec below, the process had the name of a descriptor.
+    // The re-exec below leaves the process named after a file descriptor number.
     let _ = process::set_name(c"gantry-runtime");
     let words = || "protect the runtime's executable".to_owned();
     if process::runs_from_read_only_mount().context(words)? {
@@ -41,7 +48,8 @@ pub fn from_overwriting(args: &[OsString]) -> Result<()> {
         return Err(std::io::Error::other("it is still on a writable mount")).context(words);
     }
     let executable = match process::read_only_executable(own) {
-        // An ordinary user may not clone mounts. A copy costs a few milliseconds.
+        // Unprivileged users cannot clone mounts, so fall back to a sealed copy, which takes a few
+        // milliseconds.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !privileged => {
             executable::sealed_copy(own).context(words)?
         }

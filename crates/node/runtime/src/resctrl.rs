@@ -1,4 +1,4 @@
-//! Cache and memory bandwidth of a container: a group of resctrl (Documentation/filesystems/resctrl.rst).
+//! Intel RDT cache and memory bandwidth allocation through resctrl (Documentation/filesystems/resctrl.rst).
 
 mod stats;
 
@@ -14,16 +14,15 @@ use crate::{
     oci::IntelRdt,
 };
 
-/// The group of one container, as far as it must be removed.
+/// A container's resctrl group, with the state needed to remove it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// Its folder.
+    /// The group's directory in the resctrl file system.
     #[serde(rename = "folder")]
     dir: PathBuf,
-    /// Whether the group belongs only to this container and is removed with it. A group that is named by
-    /// `closID` stays.
+    /// Whether the group is removed with the container. Groups named by `closID` are kept.
     own: bool,
-    /// The monitoring group that was made in it.
+    /// The container's monitoring group, if one was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     monitoring: Option<PathBuf>,
 }
@@ -32,7 +31,7 @@ fn config(problem: String) -> Error {
     Error::Config { field: "linux.intelRdt".into(), problem }
 }
 
-/// Where resctrl is mounted, from the mount table.
+/// Finds the resctrl mount point in `mountinfo`.
 fn mount_point(mountinfo: &str) -> Option<PathBuf> {
     mountinfo.lines().find_map(|line| {
         let (left, right) = line.split_once(" - ")?;
@@ -40,14 +39,16 @@ fn mount_point(mountinfo: &str) -> Option<PathBuf> {
     })
 }
 
-/// The group of a container. Settings that this host does not support are refused before anything is made.
+/// Validates the RDT settings and returns the container's group without creating it.
+///
+/// # Errors
+///
+/// Fails if resctrl is not mounted, `closID` is invalid, or the named group has different schemata or is
+/// missing and no schema is given.
 pub fn check(id: &str, wanted: &IntelRdt) -> Result<Group> {
     let table = fs::read_to_string("/proc/self/mountinfo").context(|| "read the mount table".to_owned())?;
     let root = mount_point(&table).ok_or_else(|| {
-        config(
-            "needs resctrl, which this kernel or processor does not offer, or which is not mounted"
-                .to_owned(),
-        )
+        config("needs resctrl, which is not mounted or not supported by this kernel or CPU".to_owned())
     })?;
     group(&root, id, wanted)
 }
@@ -56,29 +57,29 @@ fn group(root: &Path, id: &str, wanted: &IntelRdt) -> Result<Group> {
     let given = wanted.clos_id.as_deref().filter(|name| !name.is_empty());
     let name = given.unwrap_or(id);
     if matches!(name, "." | ".." | "mon_groups" | "info") || (name.contains('/') && name != "/") {
-        return Err(config(format!("closID {name:?} is no name of a group")));
+        return Err(config(format!("closID {name:?} is not a valid group name")));
     }
-    // "/" is the default group itself (1.3).
+    // "/" names the default group (spec 1.3).
     let dir = if name == "/" { root.to_owned() } else { root.join(name) };
     let there = dir.is_dir();
     let lines = lines(wanted);
     if there && given.is_some() && !lines.is_empty() && !agrees(&dir, &lines)? {
-        return Err(config(format!("group {name:?} is there already, with other schemata")));
+        return Err(config(format!("group {name:?} already exists with different schemata")));
     }
     if !there && given.is_some() && lines.is_empty() {
-        return Err(config(format!("there is no group {name:?}, and no schema is given to make it with")));
+        return Err(config(format!("there is no group {name:?}, and creating it requires a schema")));
     }
     let monitoring = wanted.enable_monitoring.then(|| dir.join("mon_groups").join(id));
     Ok(Group { dir, own: !there && given.is_none(), monitoring })
 }
 
-/// Lines of `schemata`, in the order in which they are written: the field of that name comes last.
+/// Returns the lines to write to the `schemata` file, with the spec's `schemata` field last.
 fn lines(wanted: &IntelRdt) -> Vec<String> {
     let single = [&wanted.l3_cache_schema, &wanted.mem_bw_schema].into_iter().flatten();
     single.chain(&wanted.schemata).flat_map(|text| text.lines()).map(str::to_owned).collect()
 }
 
-/// Whether every line is in force already.
+/// Returns whether the group's schemata already contain every line.
 fn agrees(dir: &Path, lines: &[String]) -> Result<bool> {
     let file = dir.join("schemata");
     let text = fs::read_to_string(&file).context(|| format!("read {}", file.display()))?;
@@ -88,10 +89,14 @@ fn agrees(dir: &Path, lines: &[String]) -> Result<bool> {
 }
 
 impl Group {
-    /// Makes it with a process in it.
+    /// Creates the group, writes its schemata and adds process `pid` to it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a group directory cannot be created, or if the kernel rejects a schema or the PID.
     pub fn make(&self, wanted: &IntelRdt, pid: i32) -> Result<()> {
         match fs::create_dir(&self.dir) {
-            // The group is foreign, or another container has just made it.
+            // A shared group may predate this container or have been created concurrently.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists && !self.own => {}
             made => made.context(|| format!("create resctrl group {}", self.dir.display()))?,
         }
@@ -105,7 +110,11 @@ impl Group {
         Ok(())
     }
 
-    /// Writes the lines of `schemata`.
+    /// Updates the group's schemata.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the group no longer exists or the kernel rejects a line.
     pub fn change(&self, wanted: &IntelRdt) -> Result<()> {
         lines(wanted).iter().try_for_each(|line| self.write("schemata", &format!("{line}\n")))
     }
@@ -115,7 +124,11 @@ impl Group {
         fs::write(&file, text).context(|| format!("write {:?} to {}", text.trim_end(), file.display()))
     }
 
-    /// Removes what was made for the container.
+    /// Removes the monitoring group, and the group itself if the container owns it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an existing group directory cannot be removed.
     pub fn remove(&self) -> Result<()> {
         let dirs = self.monitoring.iter().chain(self.own.then_some(&self.dir));
         for dir in dirs {
@@ -156,8 +169,7 @@ mod tests {
         own.make(&wanted(None, Some("L3:0=f")), 7).unwrap();
         assert_eq!(fs::read_to_string(root.join("c1/schemata")).unwrap(), "L3:0=f\n");
         assert_eq!(fs::read_to_string(root.join("c1/tasks")).unwrap(), "7");
-        // An ordinary folder can be removed only when it is empty, but the kernel removes its own files with
-        // the folder.
+        // Unlike a real resctrl group, a regular directory must be emptied before it can be removed.
         fs::remove_file(root.join("c1/schemata")).unwrap();
         fs::remove_file(root.join("c1/tasks")).unwrap();
         own.remove().unwrap();

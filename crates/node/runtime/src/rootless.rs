@@ -1,4 +1,4 @@
-//! The cgroup of a container that root of the host does not make: a delegated one, or none.
+//! Cgroup handling for rootless containers, which use a delegated cgroup or none at all.
 
 use std::io;
 
@@ -10,17 +10,20 @@ use crate::{
     privilege::Privilege,
 };
 
-/// The container's cgroup if the caller may make it. A caller without a delegated cgroup gets none, and
-/// nothing is written.
+/// Returns `group` if the caller may create it, or an empty cgroup if none has been delegated.
+///
+/// # Errors
+///
+/// Fails if creating the cgroup fails for a reason other than missing access.
 pub fn usable(group: Cgroup) -> Result<Cgroup, CgroupError> {
     if Privilege::current() == Privilege::Root {
-        // It is made later, at the same time as the first process.
+        // The cgroup is created later, concurrently with init's setup.
         return Ok(group);
     }
     match group.create() {
         Ok(()) => Ok(group),
         Err(CgroupError::Dir { source, .. } | CgroupError::Write { source, .. }) if is_denied(&source) => {
-            // If only some hierarchies are delegated, the new cgroups are removed again.
+            // Clean up in case only some hierarchies are delegated.
             let _ = group.remove();
             Ok(Cgroup::default())
         }
@@ -28,8 +31,11 @@ pub fn usable(group: Cgroup) -> Result<Cgroup, CgroupError> {
     }
 }
 
-/// The cgroup that a container sees as its own. Without one, it is the runtime's, in which the container
-/// stays.
+/// Returns the cgroup to mount in the container: its own, or the runtime's if it has none.
+///
+/// # Errors
+///
+/// Fails if the runtime's cgroup cannot be read from /proc.
 pub fn shown(group: &Cgroup, hierarchies: &Hierarchies) -> Result<Cgroup, CgroupError> {
     if !group.dirs().is_empty() {
         return Ok(group.clone());
@@ -44,8 +50,12 @@ fn is_denied(error: &io::Error) -> bool {
     )
 }
 
-/// Applies limits. Device rules need root of the host. Without it they are left out, because the kernel lets
-/// nobody else make devices.
+/// Applies `limits`. Device rules require host root and are otherwise skipped, which is safe because no other
+/// user can create device nodes.
+///
+/// # Errors
+///
+/// Fails if a limit cannot be written, or if limits are requested without a usable cgroup.
 pub fn apply(group: &Cgroup, limits: &Limits, id: &str) -> Result<()> {
     if Privilege::current() == Privilege::Root {
         return limits::apply(group, limits, id);
@@ -59,6 +69,6 @@ pub fn apply(group: &Cgroup, limits: &Limits, id: &str) -> Result<()> {
     }
     Err(Error::Config {
         field: "linux.resources".into(),
-        problem: "limits need cgroups, and this user may not make any here".into(),
+        problem: "limits need cgroups, which this user is not allowed to create".into(),
     })
 }

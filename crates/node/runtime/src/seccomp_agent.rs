@@ -1,6 +1,5 @@
-//! The agent of a seccomp filter: a program that listens at `listenerPath` and decides the system calls that
-//! the filter asks about. It gets the filter's listener and the state of the process (config-linux.md,
-//! ContainerProcessState).
+//! Support for seccomp agents, which listen on `listenerPath` and handle `SCMP_ACT_NOTIFY` system calls. The
+//! agent receives the filter's listener and the process state (config-linux.md, ContainerProcessState).
 
 use std::{
     os::fd::{AsFd, OwnedFd},
@@ -16,14 +15,14 @@ use crate::{
     start_socket,
 };
 
-/// Where the agent is, and what it learns about the container.
+/// A seccomp agent's socket path and the metadata to send to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentConfig {
     path: PathBuf,
     metadata: Option<String>,
 }
 
-/// An agent that has taken the connection.
+/// An open connection to a seccomp agent.
 #[derive(Debug)]
 pub struct Agent {
     socket: OwnedFd,
@@ -42,12 +41,16 @@ struct ContainerProcessState {
     state: State,
 }
 
-/// The call with which the first process hands over the listener. It therefore cannot wait for the agent's
-/// answer.
+/// The system call that init uses to send the listener. Intercepting it would deadlock.
 const HANDOVER_SYSCALL: &str = "sendmsg";
 
 impl AgentConfig {
-    /// The agent of a filter; none if the filter asks about no call.
+    /// Returns the agent configuration, or `None` if no rule uses `SCMP_ACT_NOTIFY`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Config`] if `SCMP_ACT_NOTIFY` is the default action, applies to `sendmsg`, or is used
+    /// without `listenerPath`.
     pub fn from_seccomp(seccomp: Option<&Seccomp>) -> Result<Option<AgentConfig>> {
         let Some(seccomp) = seccomp else { return Ok(None) };
         let refuse = |field: &str, problem: &str| {
@@ -64,7 +67,7 @@ impl AgentConfig {
         if asked.any(|rule| rule.names.iter().any(|name| name == HANDOVER_SYSCALL)) {
             return refuse(
                 "linux.seccomp.syscalls",
-                "SCMP_ACT_NOTIFY cannot be used for sendmsg, by which the listener itself is handed over",
+                "SCMP_ACT_NOTIFY cannot be used for sendmsg, which is needed to send the listener",
             );
         }
         match seccomp.listener_path.clone().filter(|path| !path.as_os_str().is_empty()) {
@@ -73,7 +76,11 @@ impl AgentConfig {
         }
     }
 
-    /// Connects to the agent, on behalf of a process of the container with this state.
+    /// Connects to the agent on behalf of container process `pid`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the agent's socket is unreachable or `state` cannot be serialized.
     pub fn connect(&self, pid: i32, state: State) -> Result<Agent> {
         let words = || format!("connect to the seccomp agent at {}", self.path.display());
         let socket = start_socket::connect_path(&self.path).context(words)?;
@@ -86,10 +93,14 @@ impl AgentConfig {
 }
 
 impl Agent {
-    /// Hands the listener over.
+    /// Sends the listener and the process state to the agent.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the agent has closed the connection.
     pub fn give(&self, listener: &OwnedFd) -> Result<()> {
         channel::send(self.socket.as_fd(), &self.document, Some(listener.as_fd()))
-            .context(|| format!("hand the seccomp listener to the agent at {}", self.path.display()))
+            .context(|| format!("send the seccomp listener to the agent at {}", self.path.display()))
     }
 }
 

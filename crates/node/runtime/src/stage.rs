@@ -1,18 +1,18 @@
-//! The stage: a short-lived process between the runtime and a container's first process. Some namespaces must
-//! be entered or prepared before the first process can be made in them.
+//! The stage: a short-lived intermediate process that joins and prepares namespaces before init is cloned
+//! into them.
 //!
 //! ```text
 //! runtime                          stage
-//!   │ ──── clone ───────────────────► │ joins what it may; the user namespace; then the rest
-//!   │ ◄──── await ids ─────────────── │ (new user namespace: it is in it)
-//!   │ maps written, ids mapped ─────► │ becomes root in it
-//!   │ ◄──── await offsets ─────────── │ (new time namespace: its children will be in it)
+//!   │ ──── clone ───────────────────► │ joins host-owned namespaces, the user namespace, the rest
+//!   │ ◄──── await IDs ─────────────── │ (after creating a user namespace)
+//!   │ IDs mapped ───────────────────► │ becomes root in the user namespace
+//!   │ ◄──── await offsets ─────────── │ (after creating a time namespace for its children)
 //!   │ offsets written ──────────────► │
-//!   │ ◄──── first process ─────────── │ clones it as its own sibling, hands its pidfd over, ends
+//!   │ ◄──── init process ──────────── │ clones init as its sibling, sends the pidfd, exits
 //! ```
 //!
-//! The order is runc's: a namespace of the host can be joined only before the user namespace, and one that
-//! belongs to the user namespace only after it.
+//! The order matches runc. Host-owned namespaces can be joined only before entering the user namespace, and
+//! namespaces owned by the user namespace only afterward.
 
 use std::{
     fs,
@@ -34,7 +34,12 @@ use crate::{
     privilege::Privilege,
 };
 
-/// Makes the first process of a container with a stage.
+/// Creates a container's init process through a stage process.
+///
+/// # Errors
+///
+/// Fails if a process cannot be cloned, a namespace cannot be joined or created, or the ID mappings or time
+/// offsets are rejected.
 pub fn launch(plan: Plan, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child, Channel)> {
     let words = || format!("create the namespaces of {}", plan.id);
     let (ours, theirs) = Channel::pair().context(words)?;
@@ -51,14 +56,18 @@ pub fn launch(plan: Plan, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child, Chan
     let (maps, offsets) = (plan.namespaces.maps.clone(), plan.namespaces.time_offsets.clone());
     drop(plan);
     let result = serve_stage(&stage, &stage_ours, maps.as_ref(), &offsets);
-    // It may have ended by itself; either way it is gone after the wait.
+    // The process may have already exited. The wait reaps it either way.
     let _ = process::signal(stage.pidfd.as_fd(), libc::SIGKILL);
     let _ = process::wait(stage.pid, WaitMode::Block);
     result.map(|child| (child, ours))
 }
 
-/// Makes a process in the namespaces that `prepare` enters. The caller gets its child. The child returns from
-/// here too, with none.
+/// Forks a process into the namespaces that `prepare` joins. Like fork(2), returns twice: `Some(child)` in
+/// the caller and `None` in the new process.
+///
+/// # Errors
+///
+/// Fails if `prepare` fails, a process cannot be cloned, or the stage exits unexpectedly.
 pub fn enter(cgroup: Option<BorrowedFd<'_>>, prepare: impl FnOnce() -> Result<()>) -> Result<Option<Child>> {
     let words = || "create a process in other namespaces".to_owned();
     let (ours, theirs) = Channel::pair().context(words)?;
@@ -75,52 +84,55 @@ pub fn enter(cgroup: Option<BorrowedFd<'_>>, prepare: impl FnOnce() -> Result<()
     };
     drop(theirs);
     let result = serve_stage(&stage, &ours, None, "");
-    // It may have ended by itself; either way it is gone after the wait.
+    // The process may have already exited. The wait reaps it either way.
     let _ = process::signal(stage.pidfd.as_fd(), libc::SIGKILL);
     let _ = process::wait(stage.pid, WaitMode::Block);
     result.map(Some)
 }
 
-/// Who goes on after the clone.
+/// Identifies the current process after the clone.
 #[derive(PartialEq, Eq)]
 enum Side {
     Stage,
     First,
 }
 
-/// Tells the runtime the result of the clone. The new process has nothing to report.
+/// Reports the result of the clone to the runtime. Does nothing in the new process.
 fn hand_over(channel: &Channel, cloned: Result<Cloned>) -> Side {
     let report = match cloned {
         Ok(Cloned::Child) => return Side::First,
         Ok(Cloned::Parent(child)) => FromInit::FirstProcess { pid: child.pid, pidfd: child.pidfd },
         Err(error) => FromInit::Failed((&error).into()),
     };
-    // If the runtime is gone, there is nobody to tell. The first process notices that too, and ends by
-    // itself.
+    // Reporting fails only if the runtime has exited, in which case init exits on its own.
     let _ = channel.report(&report);
     Side::Stage
 }
 
-/// The runtime's side: does the work for which the stage has no right.
+/// Writes the ID mappings and time offsets on the stage's behalf, and returns the process that it creates.
 fn serve_stage(stage: &Child, channel: &Channel, maps: Option<&IdMaps>, offsets: &str) -> Result<Child> {
     loop {
-        match channel.next().context(|| "listen to the stage".to_owned())? {
+        match channel.next().context(|| "receive a message from the stage process".to_owned())? {
             Some(FromInit::AwaitIds) => {
                 if let Some(maps) = maps {
                     idmap::write(stage.pid, maps)?;
                 }
-                channel.notify(ToInit::IdsMapped).context(|| "tell the stage of its ids".to_owned())?;
+                channel
+                    .notify(ToInit::IdsMapped)
+                    .context(|| "notify the stage process that its IDs are mapped".to_owned())?;
             }
             Some(FromInit::AwaitOffsets) => {
                 let file = format!("/proc/{}/timens_offsets", stage.pid);
                 fs::write(&file, offsets)
                     .context(|| format!("set the time offsets {:?}", offsets.trim_end()))?;
-                channel.notify(ToInit::OffsetsSet).context(|| "tell the stage of its offsets".to_owned())?;
+                channel
+                    .notify(ToInit::OffsetsSet)
+                    .context(|| "notify the stage process that its time offsets are set".to_owned())?;
             }
             Some(FromInit::FirstProcess { pid, pidfd }) => return Ok(Child { pid, pidfd }),
             Some(FromInit::Failed(failure)) => return Err(Error::Child(failure)),
             Some(FromInit::AwaitHooks | FromInit::Ready(_) | FromInit::Listener(_)) | None => {
-                return Err(Error::ChildGone { during: "its namespaces", how: "without a word".into() });
+                return Err(Error::ChildGone { during: "namespace setup", how: "no error reported".into() });
             }
         }
     }
@@ -136,13 +148,13 @@ fn run(mut plan: Plan, first: Channel, channel: &Channel) -> ! {
     process::exit_now(0)
 }
 
-/// Enters and prepares namespaces. Returns the flags that are left for the clone.
+/// Joins and prepares namespaces. Returns those that the clone still has to create.
 fn prepare(plan: &mut Plan, channel: &Channel) -> Result<Namespaces> {
     if Privilege::current() != Privilege::User {
-        // In a container's namespaces, nothing of this process may be readable. An ordinary user's runtime
-        // could then no longer write its id maps, and does not need this protection, because the container
-        // has that user's rights.
-        process::hide_from_ptrace().context(|| "hide from ptrace".to_owned())?;
+        // Become non-dumpable before entering the container's namespaces. Skip this when rootless: it would
+        // stop the runtime from writing the ID mappings, and the container already has that user's
+        // privileges.
+        process::hide_from_ptrace().context(|| "make the process non-dumpable".to_owned())?;
     }
     let join = std::mem::take(&mut plan.namespaces.join);
     let mut remaining = plan.namespaces.new;
@@ -166,8 +178,8 @@ fn prepare(plan: &mut Plan, channel: &Channel) -> Result<Namespaces> {
     if remaining.contains(Namespaces::USER) {
         remaining = remaining.without(Namespaces::USER);
         namespace::unshare(Namespaces::USER).context(|| "create user namespace".to_owned())?;
-        channel.report(&FromInit::AwaitIds).context(|| "ask for the id mappings".to_owned())?;
-        channel.expect(ToInit::IdsMapped).context(|| "wait for the id mappings".to_owned())?;
+        channel.report(&FromInit::AwaitIds).context(|| "request the ID mappings".to_owned())?;
+        channel.expect(ToInit::IdsMapped).context(|| "wait for the ID mappings".to_owned())?;
         init::become_root()?;
     }
     for joined in &refused {
@@ -176,10 +188,10 @@ fn prepare(plan: &mut Plan, channel: &Channel) -> Result<Namespaces> {
     if !plan.namespaces.time_offsets.is_empty() {
         remaining = remaining.without(Namespaces::TIME);
         namespace::unshare(Namespaces::TIME).context(|| "create time namespace".to_owned())?;
-        channel.report(&FromInit::AwaitOffsets).context(|| "ask for the time offsets".to_owned())?;
+        channel.report(&FromInit::AwaitOffsets).context(|| "request the time offsets".to_owned())?;
         channel.expect(ToInit::OffsetsSet).context(|| "wait for the time offsets".to_owned())?;
     }
-    // The first process finds its ids mapped.
+    // The IDs are already mapped, so init must not wait for them.
     plan.namespaces.new = remaining;
     Ok(remaining)
 }

@@ -1,4 +1,4 @@
-//! The socket in a container's state folder on which its first process waits for `start`.
+//! The socket in a container's state directory on which init waits for `start`.
 
 use std::{
     io,
@@ -13,10 +13,10 @@ use rustix::{
 
 use crate::channel::Channel;
 
-/// Name of the socket on which a created container waits for its start.
+/// File name of the start socket.
 pub const START_SOCKET: &str = "start.sock";
 
-/// A path to the folder that fits the 108 bytes of a socket address.
+/// Builds a socket address through `/proc/self/fd` to stay within the 108-byte limit on socket paths.
 fn short_address(dir: &OwnedFd, name: &str) -> io::Result<SocketAddrUnix> {
     Ok(SocketAddrUnix::new(format!("/proc/self/fd/{}/{name}", dir.as_raw_fd()))?)
 }
@@ -25,7 +25,11 @@ fn open(dir: &Path) -> io::Result<OwnedFd> {
     Ok(rustix::fs::open(dir, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)
 }
 
-/// Listens in a folder, under this name, with this type of socket.
+/// Creates a listening Unix socket called `name` in `dir`.
+///
+/// # Errors
+///
+/// Fails if `dir` is missing or not writable, or if `name` already exists.
 pub fn listen_in(dir: &Path, name: &str, kind: SocketType, flags: SocketFlags) -> io::Result<OwnedFd> {
     let dir = open(dir)?;
     let socket = rustix::net::socket_with(AddressFamily::UNIX, kind, flags | SocketFlags::CLOEXEC, None)?;
@@ -34,7 +38,11 @@ pub fn listen_in(dir: &Path, name: &str, kind: SocketType, flags: SocketFlags) -
     Ok(socket)
 }
 
-/// Makes a socket for datagrams in a folder.
+/// Binds a Unix datagram socket called `name` in `dir`.
+///
+/// # Errors
+///
+/// Fails if `dir` is missing or not writable, or if `name` already exists.
 pub fn bind_datagram(dir: &Path, name: &str) -> io::Result<OwnedFd> {
     let dir = open(dir)?;
     let socket =
@@ -43,7 +51,11 @@ pub fn bind_datagram(dir: &Path, name: &str) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Connects to a socket in a folder.
+/// Connects to the Unix socket called `name` in `dir`.
+///
+/// # Errors
+///
+/// Fails if the socket does not exist or refuses the connection.
 pub fn connect_in(dir: &Path, name: &str, kind: SocketType) -> io::Result<OwnedFd> {
     let dir = open(dir)?;
     let socket = rustix::net::socket_with(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
@@ -51,17 +63,29 @@ pub fn connect_in(dir: &Path, name: &str, kind: SocketType) -> io::Result<OwnedF
     Ok(socket)
 }
 
-/// Makes the socket of a new container.
+/// Creates the start socket in a container's state directory.
+///
+/// # Errors
+///
+/// Fails if `dir` is missing or not writable, or if the socket already exists.
 pub fn listen(dir: &Path) -> io::Result<OwnedFd> {
     listen_in(dir, START_SOCKET, SocketType::SEQPACKET, SocketFlags::empty())
 }
 
-/// Connects to the first process of a created container.
+/// Connects to the init process of a created container.
+///
+/// # Errors
+///
+/// Fails if the socket does not exist or init is no longer listening.
 pub fn connect(dir: &Path) -> io::Result<Channel> {
     connect_in(dir, START_SOCKET, SocketType::SEQPACKET).map(Channel::from)
 }
 
-/// Connects to a socket anywhere, such as the caller's console socket.
+/// Connects to the Unix stream socket at `path`, such as a console socket.
+///
+/// # Errors
+///
+/// Fails if `path` has no file name, or if the socket does not exist or refuses the connection.
 pub fn connect_path(path: &Path) -> io::Result<OwnedFd> {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;

@@ -1,4 +1,5 @@
-//! What the runtime stores about a container between two commands: one folder for each, with `state.json`.
+//! Container state that persists between CLI invocations: one directory per container, containing
+//! `state.json`.
 
 use std::{
     collections::BTreeMap,
@@ -25,23 +26,23 @@ use crate::{
     systemd::Scope,
 };
 
-/// Where state is kept unless `--root` names another folder.
+/// Default state directory, which `--root` overrides.
 pub const DEFAULT_ROOT: &str = "/run/gantry-runtime";
 
-/// Name of the copy of the configuration in a container's folder.
+/// File name of the spec copy in a container's state directory.
 const CONFIG: &str = "config.json";
 
-/// Who started the first process, and therefore may start the program.
+/// The party that created a container and is allowed to start it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Owner {
-    /// Whoever calls `start`.
+    /// A CLI caller, using the `start` command.
     Caller,
-    /// The monitor that stays with it.
+    /// The container's monitor.
     Monitor,
 }
 
-/// The process that makes a container.
+/// Identifies the process that is creating a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Creator {
     pid: i32,
@@ -49,7 +50,7 @@ pub struct Creator {
 }
 
 impl Creator {
-    /// The calling process.
+    /// Returns the identity of the calling process.
     pub fn current() -> Creator {
         let pid = std::process::id().cast_signed();
         Creator { pid, start_time: process::start_time(pid).unwrap_or(0) }
@@ -60,52 +61,52 @@ impl Creator {
     }
 }
 
-/// `state.json`.
+/// A container's persistent state, stored as `state.json`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Record {
-    /// Name of the container.
+    /// Container ID.
     pub id: String,
-    /// First process; 0 while it is being made.
+    /// PID of the init process, or 0 if it does not exist yet.
     pub pid: i32,
-    /// Start time of that process. Together with the pid it identifies the process for good.
+    /// Start time of the init process, used to detect PID reuse.
     pub start_time: u64,
-    /// The process that makes it, until the first process only waits for its start.
+    /// The creating process. `None` once creation has finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maker: Option<Creator>,
-    /// The bundle.
+    /// Path of the bundle directory.
     pub bundle: PathBuf,
-    /// Its root file system, for people.
+    /// Path of the rootfs, for display only.
     pub rootfs: PathBuf,
-    /// RFC 3339.
+    /// Creation time in RFC 3339 format.
     pub created: String,
-    /// Whether the program was started, or is being started.
+    /// Whether the container has been started or is starting.
     pub started: bool,
-    /// Path beneath each cgroup hierarchy.
+    /// Cgroup path relative to each hierarchy. Empty if the container has no cgroup.
     pub cgroup: String,
-    /// Who starts it.
+    /// Whether a CLI caller or a monitor manages the container.
     pub owner: Owner,
-    /// Its unit, if systemd has made its cgroup.
+    /// The scope unit, if the systemd cgroup driver is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<Scope>,
-    /// Its group of resctrl.
+    /// The container's resctrl group, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resctrl: Option<resctrl::Group>,
-    /// Session keyring of its processes.
+    /// Whether the container has its own session keyring.
     #[serde(default)]
     pub keyring: Keyring,
-    /// From the configuration.
+    /// Annotations copied from the spec.
     #[serde(default)]
     pub annotations: BTreeMap<String, String>,
 }
 
 impl Record {
-    /// What the container is now.
+    /// Returns the container's current status.
     pub fn status(&self, group: &Cgroup) -> Status {
         if self.maker.is_some_and(Creator::is_alive) {
             return Status::Creating;
         }
         if self.pid == 0 {
-            // If its maker was killed, the container has no process and can only be deleted.
+            // The creator was killed before init existed, so the container can only be deleted.
             return Status::Stopped;
         }
         match (self.is_alive(), self.started) {
@@ -116,17 +117,25 @@ impl Record {
         }
     }
 
-    /// Whether its first process is there.
+    /// Returns whether the init process still exists.
     pub fn is_alive(&self) -> bool {
         self.pid != 0 && process::start_time(self.pid) == Some(self.start_time)
     }
 
-    /// Its cgroup.
+    /// Returns the container's cgroup.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the cgroup hierarchies cannot be detected or the stored path is invalid.
     pub fn group(&self) -> Result<Cgroup> {
         self.group_in(&self.hierarchies()?)
     }
 
-    /// Its cgroup; none if it belongs to an ordinary user who may not make any.
+    /// Returns the host's cgroup hierarchies, or an empty set for a rootless container without a cgroup.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Cgroup`] if the hierarchies cannot be detected.
     pub fn hierarchies(&self) -> Result<Hierarchies> {
         if self.cgroup.is_empty() {
             return Ok(Hierarchies::default());
@@ -134,12 +143,16 @@ impl Record {
         Hierarchies::detect().map_err(|source| Error::Cgroup { id: self.id.clone(), source })
     }
 
-    /// As [`Record::group`], for callers that already know the hierarchies.
+    /// Returns the container's cgroup like [`Record::group`], using already detected hierarchies.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Cgroup`] if the stored path is invalid.
     pub fn group_in(&self, hierarchies: &Hierarchies) -> Result<Cgroup> {
         Cgroup::at(hierarchies, &self.cgroup).map_err(|source| Error::Cgroup { id: self.id.clone(), source })
     }
 
-    /// What `state` prints and hooks get.
+    /// Returns the OCI state that `state` prints and hooks receive.
     pub fn state(&self, status: Status) -> oci::State {
         oci::State {
             oci_version: oci::OCI_VERSION.to_owned(),
@@ -152,24 +165,28 @@ impl Record {
     }
 }
 
-/// The folder with all containers of one `--root`.
+/// The state of all containers under one `--root` directory.
 #[derive(Debug, Clone)]
 pub struct Store {
     root: PathBuf,
 }
 
 impl Store {
-    /// At a root, which need not exist.
+    /// Creates a store at `root`, which does not have to exist yet.
     pub fn new(root: impl Into<PathBuf>) -> Store {
         Store { root: root.into() }
     }
 
-    /// Folder of a container.
+    /// Returns the path of a container's state directory.
     pub fn dir(&self, id: &str) -> PathBuf {
         self.root.join(id)
     }
 
-    /// Makes the folder of a new container. From now on the id is taken.
+    /// Reserves `id` by creating its state directory.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the ID is invalid or already in use, or if the directory cannot be created.
     pub fn reserve(&self, id: &str) -> Result<()> {
         check_id(id)?;
         let dir = self.dir(id);
@@ -188,21 +205,34 @@ impl Store {
         }
     }
 
-    /// Writes the state of a container, whole or not at all. It need not reach the disk: its file system is
-    /// emptied by a restart of the machine, which also ends the processes.
+    /// Atomically writes a container's state. The file is not synced, because neither the state nor the
+    /// container survives a reboot.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the state directory has been removed or is not writable.
     pub fn save(&self, record: &Record) -> Result<()> {
         let dir = self.dir(&record.id);
         save_in(&dir, &dir, record)
     }
 
-    /// Reads the state of a container.
+    /// Reads a container's state.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NoContainer`] if there is no state file. Also fails if the ID is invalid or the file
+    /// is unreadable or corrupt.
     pub fn load(&self, id: &str) -> Result<Record> {
         check_id(id)?;
         let dir = self.dir(id);
         load_from(&dir, &dir, id)
     }
 
-    /// Locks a container that is about to start.
+    /// Locks a container's state directory for `start`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the ID is invalid, the container does not exist, or another process is starting it.
     pub fn lock(&self, id: &str) -> Result<LockedDir> {
         check_id(id)?;
         let path = self.dir(id);
@@ -220,23 +250,31 @@ impl Store {
         Ok(LockedDir { dir, path, id: id.to_owned() })
     }
 
-    /// Copies the present configuration, so that later changes to the bundle do not affect the container.
+    /// Saves a copy of the spec, so that later changes to the bundle do not affect the container.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spec cannot be serialized or written to the state directory.
     pub fn keep_config(&self, id: &str, spec: &Spec) -> Result<()> {
         let path = self.dir(id).join(CONFIG);
         let bytes = serde_json::to_vec(spec).map_err(|source| Error::State { path: path.clone(), source })?;
         fs::write(&path, bytes).context(|| format!("write {}", path.display()))
     }
 
-    /// The configuration that a container was made from.
+    /// Loads the spec that a container was created from.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `config.json` is missing, unreadable or malformed.
     pub fn config(&self, record: &Record) -> Result<Spec> {
-        // A monitor's bundle belongs to the engine and has no copy.
+        // The engine owns a monitor's bundle, so no copy is kept.
         match record.owner {
             Owner::Caller => Ok(Spec::load(&self.dir(&record.id))?),
             Owner::Monitor => Ok(Spec::load(&record.bundle)?),
         }
     }
 
-    /// Name of the user who made a container, or `#` and the user's number.
+    /// Returns the name of the user who created a container, or `#UID` if the name is unknown.
     pub fn owner(&self, id: &str) -> String {
         let Ok(uid) = fs::metadata(self.dir(id)).map(|metadata| metadata.uid()) else {
             return String::new();
@@ -245,10 +283,14 @@ impl Store {
         gantry_linux::user::name_in(&users, uid).map_or_else(|| format!("#{uid}"), str::to_owned)
     }
 
-    /// Removes the folder of a container.
+    /// Removes a container's state directory if it exists.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory or its contents cannot be deleted.
     pub fn remove(&self, id: &str) -> Result<()> {
         let dir = self.dir(id);
-        // The usual files can be removed without listing the folder.
+        // Fast path: remove the known files without listing the directory.
         for name in [START_SOCKET, CONFIG, "state.json"] {
             let _ = fs::remove_file(dir.join(name));
         }
@@ -259,7 +301,7 @@ impl Store {
         }
     }
 
-    /// All containers, sorted by name. Folders without a readable state are left out.
+    /// Returns all containers sorted by ID, skipping those whose state is unreadable.
     pub fn list(&self) -> Vec<Record> {
         let entries = fs::read_dir(&self.root).into_iter().flatten().flatten();
         let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
@@ -269,8 +311,8 @@ impl Store {
     }
 }
 
-/// A container's folder, locked so that nobody else starts the container meanwhile. Reads and writes reach
-/// this container, even if it is deleted and another one gets its name.
+/// A state directory that is locked against concurrent starts. It is accessed by file descriptor, so it never
+/// refers to a newer container with the same ID.
 #[derive(Debug)]
 pub struct LockedDir {
     dir: fs::File,
@@ -279,22 +321,34 @@ pub struct LockedDir {
 }
 
 impl LockedDir {
-    /// The folder, by the descriptor.
+    /// Returns the directory's `/proc/self/fd` path.
     pub fn dir(&self) -> PathBuf {
         PathBuf::from(format!("/proc/self/fd/{}", self.dir.as_raw_fd()))
     }
 
-    /// As [`Store::load`].
+    /// Reads the container's state, like [`Store::load`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container has been deleted or its state file is unreadable or corrupt.
     pub fn load(&self) -> Result<Record> {
         load_from(&self.dir(), &self.path, &self.id)
     }
 
-    /// Whether an earlier `start` came far enough that it may have sent its request.
+    /// Returns whether an earlier `start` may already have sent its request.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the container has been deleted or its state file is unreadable or corrupt.
     pub fn start_was_attempted(&self) -> Result<bool> {
         Ok(read_from(&self.dir(), &self.path, &self.id)?.started)
     }
 
-    /// As [`Store::save`].
+    /// Writes the container's state, like [`Store::save`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the state directory has been removed or is not writable.
     pub fn save(&self, record: &Record) -> Result<()> {
         save_in(&self.dir(), &self.path, record)
     }
@@ -321,15 +375,20 @@ fn read_from(dir: &Path, shown: &Path, id: &str) -> Result<Record> {
 
 fn load_from(dir: &Path, shown: &Path, id: &str) -> Result<Record> {
     let mut record = read_from(dir, shown, id)?;
-    // `start` first writes that it starts, and removes the socket afterwards. So if the socket exists, the
-    // progress depends on whether the first process still listens.
+    // `start` sets `started` before sending its request and removes the socket afterward. If init is still
+    // listening on the socket, the container has not actually started.
     if record.started && dir.join(START_SOCKET).exists() && start_socket::connect(dir).is_ok() {
         record.started = false;
     }
     Ok(record)
 }
 
-/// Refuses ids that are no plain file names.
+/// Checks that a container ID is safe to use as a file name.
+///
+/// # Errors
+///
+/// Returns [`Error::BadId`] if the ID is empty, `.` or `..`, exceeds 1024 bytes, or contains anything but
+/// ASCII letters, digits and `+-._`.
 pub fn check_id(id: &str) -> Result<()> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "+-._".contains(c);
     if id.is_empty() || id.len() > 1024 || id == "." || id == ".." || !id.chars().all(plain) {
@@ -338,9 +397,13 @@ pub fn check_id(id: &str) -> Result<()> {
     Ok(())
 }
 
-/// Turns a path of the command line into one that does not depend on the working directory.
+/// Makes a command-line path absolute.
+///
+/// # Errors
+///
+/// Fails if the path is empty or the working directory cannot be determined.
 pub fn absolute(path: &Path) -> Result<PathBuf> {
-    std::path::absolute(path).context(|| format!("find {}", path.display()))
+    std::path::absolute(path).context(|| format!("resolve {}", path.display()))
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Cgroups made by systemd: a container is a transient scope that systemd makes over D-Bus and delegates to
-//! the runtime.
+//! The systemd cgroup driver, which runs each container in a delegated transient scope created over D-Bus.
 //!
-//! systemd owns the tree of cgroups, and may move or remove unknown ones. So with `--systemd-cgroup`, systemd
-//! makes the scope, its slice and its properties, and the runtime writes the rest into the delegated folder.
+//! systemd owns the cgroup tree and may move or remove cgroups that it does not know about. With
+//! `--systemd-cgroup`, systemd creates the scope and slice and sets their properties, and the runtime writes
+//! the remaining limits to the delegated cgroup.
 
 mod properties;
 
@@ -20,40 +20,49 @@ const NAME: &str = "org.freedesktop.systemd1";
 const PATH: &str = "/org/freedesktop/systemd1";
 const MANAGER: &str = "org.freedesktop.systemd1.Manager";
 
-/// Where systemd answers root directly, without a bus.
+/// systemd's private socket, which root can use without a bus daemon.
 const PRIVATE_SOCKET: &str = "unix:path=/run/systemd/private";
 const SYSTEM_BUS: &str = "unix:path=/run/dbus/system_bus_socket";
 
-/// The scope of one container.
+/// A container's systemd scope unit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
     /// Name of the unit.
     pub unit: String,
-    /// The slice that it is in.
+    /// Name of the parent slice.
     pub slice: String,
 }
 
 impl Scope {
-    /// From `slice:prefix:name` of `linux.cgroupsPath`. Without a name, the container's id is used.
+    /// Parses `linux.cgroupsPath` as `slice:prefix:name`. An empty path defaults to `system.slice:gantry:ID`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Config`] if the path has a different form or the unit or slice name is invalid.
     pub fn from_spec(id: &str, spec: &Spec) -> Result<Scope> {
         let path = spec.linux.as_ref().and_then(|linux| linux.cgroups_path.clone()).unwrap_or_default();
         let own = format!(":gantry:{id}");
         let path = if path.is_empty() { own.as_str() } else { path.as_str() };
         let [slice, prefix, name] = path.split(':').collect::<Vec<_>>()[..] else {
             return Err(refuse(format!(
-                "expected cgroupsPath to be of format \"slice:prefix:name\" for systemd cgroups, got {path:?} instead"
+                "expected cgroupsPath to be of format \"slice:prefix:name\" for systemd cgroups, got \
+                 {path:?} instead"
             )));
         };
         let slice = if slice.is_empty() { "system.slice" } else { slice };
         let plain = |text: &str| !text.is_empty() && !text.contains(['/', '\0']) && text.len() <= 200;
         if !plain(name) || prefix.contains('/') || !plain(slice) || !slice.ends_with(".slice") {
-            return Err(refuse(format!("{path:?} names no unit and slice of systemd")));
+            return Err(refuse(format!("{path:?} does not name a valid systemd slice and unit")));
         }
         let unit = if prefix.is_empty() { format!("{name}.scope") } else { format!("{prefix}-{name}.scope") };
         Ok(Scope { unit, slice: slice.to_owned() })
     }
 
-    /// Makes the scope with a process in it, and waits until it exists.
+    /// Creates the scope containing process `pid` and waits for the job to finish.
+    ///
+    /// # Errors
+    ///
+    /// Fails if systemd is unreachable, rejects the unit or reports that the job failed.
     pub fn start(&self, id: &str, pid: i32, resources: Option<&Resources>) -> Result<()> {
         let mut systemd = Systemd::connect()?;
         let mut list = properties::of_new(id, &self.slice, pid);
@@ -65,7 +74,7 @@ impl Scope {
             Value::Array("(sa(sv))".into(), Vec::new()),
         ]);
         match systemd.job(&start) {
-            // An earlier one that failed and was not forgotten.
+            // A failed unit with the same name is still loaded. Reset it and retry.
             Err(Error::Systemd { source: DbusError::Remote { name, .. }, .. })
                 if name == "org.freedesktop.systemd1.UnitExists" =>
             {
@@ -76,7 +85,11 @@ impl Scope {
         }
     }
 
-    /// Moves a further process into it, for a caller to whom the kernel forbids it.
+    /// Asks systemd to move process `pid` into the scope, for callers that lack the permission to do so.
+    ///
+    /// # Errors
+    ///
+    /// Fails if systemd is unreachable or rejects the request.
     pub fn attach(&self, pid: i32) -> Result<()> {
         let pids = Value::Array("u".into(), vec![Value::U32(pid.cast_unsigned())]);
         let attach =
@@ -84,7 +97,11 @@ impl Scope {
         Systemd::connect()?.call(&attach).map(drop)
     }
 
-    /// Changes its limits.
+    /// Updates the scope's resource properties.
+    ///
+    /// # Errors
+    ///
+    /// Fails if systemd is unreachable or rejects a property.
     pub fn update(&self, resources: &Resources) -> Result<()> {
         let list = properties::of_resources(Some(resources));
         if list.is_empty() {
@@ -98,7 +115,11 @@ impl Scope {
         Systemd::connect()?.call(&set).map(drop)
     }
 
-    /// Stops it, if it still exists.
+    /// Stops the scope if it still exists.
+    ///
+    /// # Errors
+    ///
+    /// Fails if systemd is unreachable, rejects the request or reports that the job failed.
     pub fn stop(&self) -> Result<()> {
         let mut systemd = Systemd::connect()?;
         let stop = manager("StopUnit").with(vec![Value::str(&self.unit), Value::str("replace")]);
@@ -115,8 +136,12 @@ impl Scope {
     }
 }
 
-/// The cgroup of the manager itself, below which its slices are. For the system's manager it is the root of
-/// the tree.
+/// Returns the cgroup under which the systemd manager creates its slices. This is empty for the system
+/// manager.
+///
+/// # Errors
+///
+/// Fails if the user's systemd instance cannot be queried.
 pub fn base() -> Result<String> {
     if rustix::process::geteuid().is_root() {
         return Ok(String::new());
@@ -139,14 +164,15 @@ fn manager(member: &str) -> Message {
     Message::call(NAME, PATH, MANAGER, member)
 }
 
-/// A conversation with systemd.
+/// A D-Bus connection to the systemd manager.
 struct Systemd {
     connection: Connection,
 }
 
 impl Systemd {
     fn connect() -> Result<Systemd> {
-        let fail = |source| Error::Systemd { operation: "reach systemd (--systemd-cgroup)".into(), source };
+        let fail =
+            |source| Error::Systemd { operation: "connect to systemd (--systemd-cgroup)".into(), source };
         let root = rustix::process::geteuid().is_root();
         let bus = Connection::open(&bus_address(root)).and_then(|mut connection| {
             connection.hello()?;
@@ -157,7 +183,7 @@ impl Systemd {
             other => other.map_err(fail)?,
         };
         let rule = format!("type='signal',interface='{MANAGER}',member='JobRemoved'");
-        // A private connection has no bus that could filter, so it gets every signal.
+        // AddMatch fails on the private socket, which has no bus daemon and delivers all signals anyway.
         let _ = connection.call(&Message::bus_call("AddMatch").with(vec![Value::str(rule)]));
         connection.call(&manager("Subscribe")).map_err(fail)?;
         Ok(Systemd { connection })
@@ -165,16 +191,16 @@ impl Systemd {
 
     fn call(&mut self, call: &Message) -> Result<Vec<Value>> {
         let unit = call.body.first().and_then(Value::as_str).unwrap_or_default();
-        let operation = format!("ask systemd for {} of {unit}", call.member);
+        let operation = format!("call systemd method {} for {unit}", call.member);
         self.connection.call(call).map_err(|source| Error::Systemd { operation, source })
     }
 
-    /// Makes a call that queues a job, and waits for the end of this job.
+    /// Calls a method that queues a job, and waits for the job to finish.
     fn job(&mut self, call: &Message) -> Result<()> {
         let answer = self.call(call)?;
         let job = answer.first().and_then(Value::as_str).unwrap_or_default().to_owned();
         let unit = call.body.first().and_then(Value::as_str).unwrap_or_default();
-        let operation = || format!("wait for systemd's {} of {unit}", call.member);
+        let operation = || format!("wait for the systemd {} job for {unit}", call.member);
         loop {
             let signal = self
                 .connection
@@ -193,13 +219,13 @@ impl Systemd {
         }
     }
 
-    /// Makes systemd forget a failure. A unit without one is fine.
+    /// Clears the unit's failed state, ignoring errors.
     fn reset(&mut self, unit: &str) {
         let _ = self.connection.call(&manager("ResetFailedUnit").with(vec![Value::str(unit)]));
     }
 }
 
-/// Root talks to the system's manager, others to their own.
+/// Returns the system bus address for root and the session bus address for other users.
 fn bus_address(root: bool) -> String {
     let variable = if root { "DBUS_SYSTEM_BUS_ADDRESS" } else { "DBUS_SESSION_BUS_ADDRESS" };
     if let Ok(address) = std::env::var(variable)

@@ -1,4 +1,4 @@
-//! `checkpoint`: freezes a running container to files.
+//! `checkpoint`: saves a running container to CRIU image files.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ use crate::{
     plan,
 };
 
-/// Options that `checkpoint` and `restore` share; returns true if it was one of them.
+/// Parses an option shared by `checkpoint` and `restore`. Returns `false` if `name` is not one of them.
 pub fn shared(settings: &mut Settings, name: &str, parser: &mut lexopt::Parser) -> Result<bool> {
     match name {
         "image-path" => settings.images = crate::state::absolute(&path(parser)?)?,
@@ -37,22 +37,22 @@ pub fn shared(settings: &mut Settings, name: &str, parser: &mut lexopt::Parser) 
     Ok(true)
 }
 
-/// Settings before the options: images go to `checkpoint` in the working folder, as with runc.
+/// Returns the default settings. As in runc, images are stored in `./checkpoint`.
 pub fn settings(global: &Global) -> Result<Settings> {
     let images = crate::state::absolute(&PathBuf::from("checkpoint"))?;
     Ok(Settings { criu: global.criu.clone(), images, ..Settings::default() })
 }
 
-/// What becomes of the container.
+/// State of the container after the checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AfterCheckpoint {
-    /// It ends and is deleted.
+    /// The container is stopped and deleted.
     Ends,
-    /// It goes on.
+    /// The container keeps running.
     Runs,
 }
 
-/// Runs the command.
+/// Runs the `checkpoint` subcommand and returns its exit code.
 pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     let mut settings = settings(global)?;
     let (mut id, mut command, mut afterwards) = (None, "dump", AfterCheckpoint::Ends);
@@ -111,18 +111,18 @@ pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
         settings.run(&arguments)?;
     }
     if afterwards == AfterCheckpoint::Ends {
-        // criu has killed its processes.
+        // CRIU has already killed the container's processes.
         launch::delete(&global.store, &record, &group)?;
     }
     Ok(0)
 }
 
-/// `ADDRESS:PORT` as criu's options.
+/// Converts `ADDRESS:PORT` to CRIU's page server arguments.
 fn page_server(text: &str) -> Result<Vec<std::ffi::OsString>> {
     match text.rsplit_once(':') {
         Some((address, port)) if !address.is_empty() && port.parse::<u16>().is_ok() => {
             Ok(["--page-server", "--address", address, "--port", port].map(Into::into).to_vec())
         }
-        _ => Err(Error::Usage(format!("--page-server {text:?} is not ADDRESS:PORT"))),
+        _ => Err(Error::Usage(format!("invalid --page-server value {text:?}: expected ADDRESS:PORT"))),
     }
 }

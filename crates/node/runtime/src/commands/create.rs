@@ -1,4 +1,4 @@
-//! `create`: makes a container that waits for `start`.
+//! `create`: creates a container that waits for `start`.
 
 use std::{
     fs,
@@ -23,42 +23,42 @@ use crate::{
     state::{Owner, absolute},
 };
 
-/// Whose options are read.
+/// The subcommand whose options are being parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Command {
-    /// `create`: no process stays with the container.
+    /// `create`, which always detaches.
     Create,
-    /// `run`: has options of its own.
+    /// `run`, which accepts additional options.
     Run,
 }
 
 /// Options of `create`, shared with `run`.
 #[derive(Debug)]
 pub struct Options {
-    /// The bundle.
+    /// Absolute path of the bundle directory.
     pub bundle: PathBuf,
-    /// Where the pid goes.
+    /// File to write the init process's PID to.
     pub pid_file: Option<PathBuf>,
-    /// Where the terminal's master goes.
+    /// Unix socket that receives the PTY master.
     pub console_socket: Option<PathBuf>,
-    /// Where the pidfd goes.
+    /// Unix socket that receives the init process's pidfd.
     pub pidfd_socket: Option<PathBuf>,
     /// Do not use pivot_root.
     pub no_pivot: bool,
-    /// Descriptors kept beyond the third.
+    /// Number of file descriptors to pass to the container in addition to stdio.
     pub preserve_fds: u16,
-    /// Session keyring.
+    /// Whether to create a new session keyring.
     pub keyring: Keyring,
-    /// Return after the start.
+    /// Whether to return without waiting for the container to exit.
     pub detach: bool,
-    /// Do not delete at the end.
+    /// Whether to keep the container after it exits.
     pub keep: bool,
-    /// Name of the container.
+    /// Container ID.
     pub id: String,
 }
 
 impl Options {
-    /// Reads them.
+    /// Parses the arguments of `command`.
     pub fn parse(command: Command, mut parser: lexopt::Parser) -> Result<Options> {
         let mut options = Options {
             bundle: PathBuf::from("."),
@@ -68,7 +68,7 @@ impl Options {
             no_pivot: false,
             preserve_fds: 0,
             keyring: Keyring::New,
-            // Nobody stays with a created container.
+            // `create` never waits for the container.
             detach: command == Command::Create,
             keep: false,
             id: String::new(),
@@ -81,7 +81,7 @@ impl Options {
                 Long("console-socket") => options.console_socket = Some(path(&mut parser)?),
                 Long("no-pivot") => options.no_pivot = true,
                 Long("no-new-keyring") => options.keyring = Keyring::Inherited,
-                // A foreground run reaps only its child, and leaves orphans to the host's own reaper.
+                // A foreground run reaps only its direct child and leaves orphans to the host's init.
                 Long("no-subreaper") if command == Command::Run => {}
                 Long("pidfd-socket") => options.pidfd_socket = Some(path(&mut parser)?),
                 Long("preserve-fds") => options.preserve_fds = number(&mut parser)?,
@@ -96,16 +96,16 @@ impl Options {
         Ok(options)
     }
 
-    /// Standard descriptors of the program.
+    /// Selects the container's stdio mode and checks that it is consistent with `--console-socket`.
     pub fn stdio(&self, spec: &Spec) -> Result<Stdio> {
         let terminal = spec.process.as_ref().is_some_and(|process| process.terminal);
         if terminal && (self.detach && self.console_socket.is_none()) {
             return Err(Error::Usage(
-                "a container with a terminal needs --console-socket when nobody stays with it".into(),
+                "a detached container with a terminal requires --console-socket".into(),
             ));
         }
         if !terminal && self.console_socket.is_some() {
-            return Err(Error::Usage("--console-socket is for containers with a terminal".into()));
+            return Err(Error::Usage("--console-socket requires a container with a terminal".into()));
         }
         if terminal {
             return Ok(Stdio::Terminal);
@@ -114,7 +114,7 @@ impl Options {
         Ok(Stdio::Inherit)
     }
 
-    /// The rest of what a launch needs.
+    /// Builds the launch options from the command-line options.
     pub fn launch_options(&self, global: &Global, spec: &Spec, gate: StartTrigger) -> Result<LaunchOptions> {
         Ok(LaunchOptions {
             overlay: None,
@@ -129,7 +129,8 @@ impl Options {
         })
     }
 
-    /// Writes the pid file and hands over the terminal. The caller keeps the rest of the terminal.
+    /// Writes the PID file and sends the pidfd and PTY master to their sockets. Returns the PTY master if
+    /// there is no console socket.
     pub fn publish(&self, child: &Child, terminal: Option<OwnedFd>) -> Result<Option<OwnedFd>> {
         if let Some(socket) = &self.pidfd_socket {
             send_pidfd(socket, child)?;
@@ -147,7 +148,7 @@ impl Options {
     }
 }
 
-/// Reads the bundle's configuration, and adds the caller's wishes for the container's start.
+/// Loads the bundle's spec and sets up readiness forwarding if the caller has set `NOTIFY_SOCKET`.
 pub fn configuration(global: &Global, options: &Options) -> Result<Spec> {
     let mut spec = Spec::load(&options.bundle)?;
     if notify::of_caller().is_some() {
@@ -156,19 +157,19 @@ pub fn configuration(global: &Global, options: &Options) -> Result<Spec> {
     Ok(spec)
 }
 
-/// Sends the pidfd to the listener at a socket.
+/// Sends the child's pidfd over the Unix socket at `socket`.
 pub fn send_pidfd(socket: &Path, child: &Child) -> Result<()> {
     let words = || format!("send the pidfd to socket {}", socket.display());
     let connection = start_socket::connect_path(socket).context(words)?;
     channel::send(connection.as_fd(), b"pidfd", Some(child.pidfd.as_fd())).context(words)
 }
 
-/// Writes a pid file, whole or not at all. The folder may be public, such as /tmp. So no existing file or
-/// link is written to, and each process uses a name of its own.
+/// Writes a PID file atomically. The directory may be world-writable, like /tmp, so this uses a per-process
+/// temporary name and never writes through an existing file or symlink.
 pub fn write_pid(file: &Path, pid: i32) -> Result<()> {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     let temporary = file.with_file_name(format!(".{name}.{}", std::process::id()));
-    // Of a process that was killed here.
+    // Remove a stale file left by a killed process with the same PID.
     let _ = fs::remove_file(&temporary);
     let written = fs::OpenOptions::new()
         .write(true)
@@ -177,20 +178,20 @@ pub fn write_pid(file: &Path, pid: i32) -> Result<()> {
         .and_then(|mut file| file.write_all(pid.to_string().as_bytes()))
         .and_then(|()| fs::rename(&temporary, file));
     if written.is_err() {
-        // The first failure matters more than a failure of the clean-up.
+        // Ignore cleanup errors so that the original error is reported.
         let _ = fs::remove_file(&temporary);
     }
     written.context(|| format!("write pid file {}", file.display()))
 }
 
-/// Sends the master of a terminal to the listener at the console socket.
+/// Sends a PTY master over the console socket.
 pub fn send_console(socket: &Path, master: OwnedFd) -> Result<()> {
     let words = || format!("send the terminal to console socket {}", socket.display());
     let connection = start_socket::connect_path(socket).context(words)?;
     channel::send(connection.as_fd(), b"/dev/ptmx", Some(master.as_fd())).context(words)
 }
 
-/// Runs the command.
+/// Runs the `create` subcommand and returns its exit code.
 pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     let options = Options::parse(Command::Create, parser)?;
     global.store.reserve(&options.id)?;
@@ -204,7 +205,7 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     let (spec, choices) = match prepared {
         Ok(prepared) => prepared,
         Err(error) => {
-            // The first failure matters more than a failure of the clean-up.
+            // Ignore cleanup errors so that the original error is reported.
             let _ = global.store.remove(&options.id);
             return Err(error);
         }
@@ -221,7 +222,7 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     match options.publish(&created.child, created.terminal.take()) {
         Ok(_) => Ok(0),
         Err(error) => {
-            // As above.
+            // Ignore cleanup errors so that the original error is reported.
             let _ = created.undo(&global.store);
             Err(error)
         }

@@ -1,4 +1,4 @@
-//! `delete`: removes what is left of a container.
+//! `delete`: removes a container and releases its resources.
 
 use std::os::fd::AsFd;
 
@@ -14,10 +14,10 @@ use crate::{
     state::Record,
 };
 
-/// Seconds that a killed process may take to end.
+/// Seconds to wait for a process to exit after SIGKILL.
 const KILL_TIMEOUT_SECS: i64 = 10;
 
-/// Runs the command.
+/// Runs the `delete` subcommand and returns its exit code.
 pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     let (mut force, mut id) = (false, None);
     while let Some(argument) = next(&mut parser)? {
@@ -30,8 +30,8 @@ pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     let id = required(id, "ID")?;
     let record = match global.store.load(&id) {
         Err(Error::NoContainer(_)) => {
-            // A folder without a state is left over from a `create` or `delete` that was killed half way, as
-            // with runc.
+            // An interrupted `create` or `delete` can leave a directory without a state file. Remove it, as
+            // runc does.
             global.store.remove(&id)?;
             return if force { Ok(0) } else { Err(Error::NoContainer(id)) };
         }
@@ -40,7 +40,7 @@ pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     let group = record.group()?;
     match record.status(&group) {
         Status::Stopped => {}
-        // The process that makes it finds the folder gone, and gives up.
+        // The creating process aborts when it notices that the state directory is gone.
         Status::Creating if force => {}
         Status::Created => end(&record)?,
         _ if force => end(&record)?,
@@ -56,19 +56,20 @@ pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
 fn end(record: &Record) -> Result<()> {
     let pidfd = process::pidfd(record.pid);
     match kill::send(record, libc::SIGKILL, false) {
-        // It has ended by itself.
+        // The process has already exited.
         Err(Error::NotRunning { .. }) => return Ok(()),
         other => other?,
     }
     let Ok(pidfd) = pidfd else { return Ok(()) };
     let timeout = Timespec { tv_sec: KILL_TIMEOUT_SECS, tv_nsec: 0 };
     let mut fds = [PollFd::from_borrowed_fd(pidfd.as_fd(), PollFlags::IN)];
-    let ready = poll(&mut fds, Some(&timeout)).context(|| format!("wait for the end of {}", record.id))?;
+    let ready =
+        poll(&mut fds, Some(&timeout)).context(|| format!("wait for container {} to exit", record.id))?;
     if ready == 0 {
         return Err(Error::WrongState {
             operation: "delete",
             id: record.id.clone(),
-            status: format!("not dead {KILL_TIMEOUT_SECS} s after SIGKILL"),
+            status: format!("still running {KILL_TIMEOUT_SECS}s after SIGKILL"),
         });
     }
     Ok(())

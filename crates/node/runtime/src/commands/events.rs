@@ -1,4 +1,5 @@
-//! `events`: a container's use of resources, in runc's form: once with `--stats`, otherwise repeatedly.
+//! `events`: prints a container's resource usage in runc's format, once with `--stats` and periodically
+//! otherwise.
 
 mod usage;
 
@@ -18,7 +19,7 @@ use crate::{
     state::Record,
 };
 
-/// Runs the command.
+/// Runs the `events` subcommand and returns its exit code.
 pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     let (mut once, mut id, mut interval) = (false, None, Duration::from_secs(5));
     while let Some(argument) = next(&mut parser)? {
@@ -26,8 +27,9 @@ pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
             Long("stats") => once = true,
             Long("interval") => {
                 let value = text(&mut parser)?;
-                interval = parse_duration(&value)
-                    .ok_or_else(|| Error::Usage(format!("{value:?} is no duration such as 5s or 1m30s")))?;
+                interval = parse_duration(&value).ok_or_else(|| {
+                    Error::Usage(format!("invalid duration {value:?}: expected a value such as 5s or 1m30s"))
+                })?;
             }
             Value(value) if id.is_none() => id = Some(value.to_string_lossy().into_owned()),
             other => return Err(Error::Usage(other.unexpected().to_string())),
@@ -39,7 +41,7 @@ pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     let record = global.store.load(&required(id, "ID")?)?;
     let group = record.group()?;
     let pidfd = gantry_linux::process::pidfd(record.pid);
-    // The pidfd was opened before, so it is the right process or none.
+    // The pidfd was opened before the liveness check, so it cannot refer to a reused PID.
     let (Ok(pidfd), true) = (pidfd, record.is_alive()) else {
         return Err(Error::NotRunning { operation: "watch", id: record.id });
     };
@@ -55,7 +57,7 @@ fn print_stats(record: &Record, group: &Cgroup) -> Result<()> {
     print(&format!("{event}\n"))
 }
 
-/// Prints the use once in each interval, and memory kills when they happen, until the container ends.
+/// Prints statistics every `interval`, and OOM kills as they occur, until the container exits.
 fn watch(record: &Record, group: &Cgroup, pidfd: BorrowedFd<'_>, interval: Duration) -> Result<i32> {
     // Without a memory controller there is nothing to report.
     let kills = group.oom_watch().ok();
@@ -99,7 +101,8 @@ fn watch(record: &Record, group: &Cgroup, pidfd: BorrowedFd<'_>, interval: Durat
     }
 }
 
-/// The count of kills, once it has grown. v1 announces a kill a moment before it counts it.
+/// Waits up to 100 ms for the OOM kill count to exceed `before` and returns the count. Cgroup v1 sends the
+/// notification just before it increments the counter.
 fn counted(group: &Cgroup, before: u64) -> u64 {
     for _ in 0..50 {
         let now = group.oom_kills();
@@ -111,7 +114,7 @@ fn counted(group: &Cgroup, before: u64) -> u64 {
     before
 }
 
-/// A duration as Go writes it, `1m30s` or `500ms`; a plain number is seconds.
+/// Parses a Go duration such as `1m30s` or `500ms`. A bare number means seconds.
 fn parse_duration(text: &str) -> Option<Duration> {
     let mut rest = text;
     let mut total = Duration::ZERO;

@@ -1,4 +1,4 @@
-//! `exec`: runs a further process in a container.
+//! `exec`: runs an additional process in a container.
 
 use std::{os::fd::OwnedFd, path::PathBuf};
 
@@ -63,7 +63,7 @@ fn parse(mut parser: lexopt::Parser) -> Result<Options> {
                 options.id = Some(value.to_string_lossy().into_owned());
                 let rest = parser.raw_args().map_err(|error| Error::Usage(error.to_string()))?;
                 options.args = rest.map(|arg| arg.to_string_lossy().into_owned()).collect();
-                // `exec ID -- COMMAND`, as many write it.
+                // Accept the common form `exec ID -- COMMAND`.
                 if options.args.first().is_some_and(|arg| arg == "--") {
                     options.args.remove(0);
                 }
@@ -79,7 +79,7 @@ fn process_of(options: &Options, of_container: Option<Process>) -> Result<Proces
         return Ok(Process::load(file)?);
     }
     if options.args.is_empty() {
-        return Err(Error::Usage("COMMAND is missing: give one, or a file with --process".into()));
+        return Err(Error::Usage("COMMAND is missing: specify a command or use --process".into()));
     }
     let mut process = of_container.unwrap_or_default();
     process.args.clone_from(&options.args);
@@ -96,8 +96,10 @@ fn process_of(options: &Options, of_container: Option<Process>) -> Result<Proces
         process.selinux_label = Some(label.clone());
     }
     if let Some(user) = &options.user {
-        // Settings that are not given stay as in the container.
-        let id = |text: &str| text.parse().map_err(|_| Error::Usage(format!("{user:?} is not UID[:GID]")));
+        // Unspecified fields keep the container's values.
+        let id = |text: &str| {
+            text.parse().map_err(|_| Error::Usage(format!("invalid user {user:?}: expected UID[:GID]")))
+        };
         let (uid, gid) = user.split_once(':').map_or((user.as_str(), None), |(uid, gid)| (uid, Some(gid)));
         process.user.uid = id(uid)?;
         if let Some(gid) = gid {
@@ -108,7 +110,7 @@ fn process_of(options: &Options, of_container: Option<Process>) -> Result<Proces
     if !options.caps.is_empty() {
         let sets = process.capabilities.get_or_insert_default();
         for cap in &options.caps {
-            // Not inheritable, and so not ambient (CVE-2022-29162).
+            // Leave out the inheritable set, and therefore the ambient set (CVE-2022-29162).
             for set in [&mut sets.bounding, &mut sets.effective, &mut sets.permitted] {
                 set.push(cap.clone());
             }
@@ -117,7 +119,7 @@ fn process_of(options: &Options, of_container: Option<Process>) -> Result<Proces
     Ok(process)
 }
 
-/// Runs the command.
+/// Runs the `exec` subcommand and returns its exit code.
 pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     let mut options = parse(parser)?;
     let id = required(options.id.take(), "ID")?;
@@ -126,12 +128,10 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     let process = process_of(&options, spec.process.clone())?;
     let terminal = process.terminal;
     if terminal && options.detach && options.console_socket.is_none() {
-        return Err(Error::Usage(
-            "a process with a terminal needs --console-socket when nobody stays with it".into(),
-        ));
+        return Err(Error::Usage("a detached process with a terminal requires --console-socket".into()));
     }
     if !terminal && options.console_socket.is_some() {
-        return Err(Error::Usage("--console-socket is for processes with a terminal".into()));
+        return Err(Error::Usage("--console-socket requires a process with a terminal".into()));
     }
     if !terminal {
         null::shield_stdio()?;
@@ -159,7 +159,8 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     Ok(foreground::supervise(&entered.child, &signals, master, None)?.exit_code())
 }
 
-/// Tells the caller about the process, and lets its program run. The caller keeps the rest of the terminal.
+/// Publishes the process's pidfd, PTY master and PID, then starts it. Returns the PTY master if there is no
+/// console socket.
 fn start(options: &Options, entered: &ExecProcess, master: Option<OwnedFd>) -> Result<Option<OwnedFd>> {
     if let Some(socket) = &options.pidfd_socket {
         create::send_pidfd(socket, &entered.child)?;

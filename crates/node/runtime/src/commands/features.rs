@@ -1,4 +1,4 @@
-//! `features`: the abilities of this runtime, as the specification's features document.
+//! `features`: prints the OCI features document for this runtime.
 
 use serde_json::json;
 
@@ -8,7 +8,7 @@ use crate::{
     oci::{OCI_VERSION, defaults},
 };
 
-/// Mount options other than those of the file system itself.
+/// Mount options that the runtime interprets instead of passing them to the file system.
 #[rustfmt::skip]
 const MOUNT_OPTIONS: &[&str] = &[
     "async", "atime", "bind", "defaults", "dev", "diratime", "dirsync", "exec", "idmap", "iversion",
@@ -20,7 +20,7 @@ const MOUNT_OPTIONS: &[&str] = &[
     "silent", "slave", "strictatime", "suid", "symfollow", "sync", "tmpcopyup", "unbindable",
 ];
 
-/// Runs the command.
+/// Runs the `features` subcommand and returns its exit code.
 pub fn run(mut parser: lexopt::Parser) -> Result<i32> {
     if let Some(argument) = next(&mut parser)? {
         return Err(Error::Usage(argument.unexpected().to_string()));

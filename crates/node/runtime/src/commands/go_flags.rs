@@ -1,5 +1,5 @@
-//! Options as Go's package `flag` reads them, and therefore runc: long names may have a single dash, and
-//! switches may have a value.
+//! Compatibility with Go's `flag` syntax, which runc uses: long options may have a single dash, and boolean
+//! flags may have a value.
 
 use std::ffi::OsString;
 
@@ -31,7 +31,7 @@ const SWITCHES: &[&str] = &[
     "tty",
 ];
 
-/// Long options with a value. `rootless` is among them, and is also a switch.
+/// Long options that take a value. `rootless` can also be a boolean flag.
 const VALUES: &[&str] = &[
     "additional-gids",
     "apparmor",
@@ -84,7 +84,7 @@ const VALUES: &[&str] = &[
     "work-path",
 ];
 
-/// What to read in place of an argument.
+/// The result of translating one argument.
 #[derive(Debug, PartialEq, Eq)]
 enum Rewrite {
     AsItIs,
@@ -95,7 +95,7 @@ enum Rewrite {
 /// Rewrites the next argument where Go reads it differently from getopt(3).
 pub fn translate(parser: &mut lexopt::Parser) -> Result<()> {
     loop {
-        // None in the middle of an argument such as `-dt`.
+        // `try_raw_args` returns `None` in the middle of combined flags such as `-dt`.
         let Some(rest) = parser.try_raw_args() else { return Ok(()) };
         let Some(argument) = rest.peek().and_then(|argument| argument.to_str()) else { return Ok(()) };
         let reading = read(argument)?;
@@ -117,7 +117,7 @@ fn read(argument: &str) -> Result<Rewrite> {
     let (name, value) = body.split_once('=').map_or((body, None), |(name, value)| (name, Some(value)));
     let is_switch = SWITCHES.contains(&name);
     if let Some(value) = value.filter(|_| is_switch) {
-        // strconv.ParseBool of Go.
+        // The values accepted by Go's strconv.ParseBool.
         return match value {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(Rewrite::As(format!("--{name}"))),
             "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(Rewrite::Nothing),

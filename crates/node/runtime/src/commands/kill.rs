@@ -1,4 +1,4 @@
-//! `kill`: sends a signal to a container's first process, or to all of them.
+//! `kill`: sends a signal to a container's init process, or to all its processes.
 
 use std::os::fd::AsFd;
 
@@ -16,7 +16,7 @@ use crate::{
     state::Record,
 };
 
-/// Runs the command.
+/// Runs the `kill` subcommand and returns its exit code.
 pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     let (mut all, mut id, mut signal) = (false, None, None);
     while let Some(argument) = next(&mut parser)? {
@@ -29,7 +29,7 @@ pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     }
     let id = required(id, "ID")?;
     let text = signal.unwrap_or_else(|| "TERM".to_owned());
-    // Signal 0 is not sent; it only asks whether the process exists (kill(2)).
+    // Signal 0 only checks that the process exists (kill(2)).
     let number = if text == "0" { Some(0) } else { signal::parse(&text) };
     let signal = number.ok_or_else(|| Error::Usage(format!("unknown signal {text:?}")))?;
     let record = global.store.load(&id)?;
@@ -37,7 +37,7 @@ pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     Ok(0)
 }
 
-/// Sends a signal.
+/// Sends `signal` to the init process, or to every process in the container if `all` is set.
 pub fn send(record: &Record, signal: i32, all: bool) -> Result<()> {
     log::debug(|| format!("sending signal {signal} to process {} of {}", record.pid, record.id));
     let group = record.group()?;
@@ -50,7 +50,7 @@ pub fn send(record: &Record, signal: i32, all: bool) -> Result<()> {
         }
         for pid in group.processes() {
             if let Ok(pidfd) = process::pidfd(pid) {
-                // It may have ended since the list was read.
+                // The process may have exited since the list was read.
                 let _ = process::signal(pidfd.as_fd(), signal);
             }
         }
@@ -59,18 +59,18 @@ pub fn send(record: &Record, signal: i32, all: bool) -> Result<()> {
     let (Ok(pidfd), Status::Running | Status::Created | Status::Paused) = (pidfd, status) else {
         return Err(Error::NotRunning { operation: "kill", id: record.id.clone() });
     };
-    // Without a pid namespace of its own, the kernel does not end the other processes with the first.
+    // Without a private PID namespace, the kernel does not kill the other processes when init exits.
     let own = namespace::inode(record.pid, Namespaces::PID).ok();
     if signal == libc::SIGKILL
         && own == namespace::inode(std::process::id().cast_signed(), Namespaces::PID).ok()
     {
-        // It may have been moved to another group.
+        // Signal init directly, in case it was moved to another cgroup.
         process::signal(pidfd.as_fd(), signal).context(words)?;
         return group.kill_all().map_err(|source| Error::Cgroup { id: record.id.clone(), source });
     }
     process::signal(pidfd.as_fd(), signal).context(words)?;
     if signal == libc::SIGKILL && status == Status::Paused {
-        // A frozen process on v1 dies only when it is thawed.
+        // On cgroup v1, SIGKILL takes effect only after the process is thawed.
         group.thaw().map_err(|source| Error::Cgroup { id: record.id.clone(), source })?;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! `list`: all containers of one root.
+//! `list`: lists the containers in the state directory.
 
 use lexopt::prelude::*;
 use serde_json::Value as Json;
@@ -6,27 +6,27 @@ use serde_json::Value as Json;
 use super::{Global, next, print, state, text};
 use crate::error::{Error, Result};
 
-/// How the list looks.
+/// Output format of `list` and `ps`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
-    /// For people.
+    /// Human-readable table.
     Table,
-    /// For programs.
+    /// JSON array.
     Json,
 }
 
 impl Format {
-    /// `table` or `json`.
+    /// Parses `table` or `json`.
     pub fn parse(text: &str) -> Result<Format> {
         match text {
             "table" => Ok(Format::Table),
             "json" => Ok(Format::Json),
-            _ => Err(Error::Usage(format!("invalid format option {text:?}: it is table or json"))),
+            _ => Err(Error::Usage(format!("invalid format option {text:?}: expected table or json"))),
         }
     }
 }
 
-/// Runs the command.
+/// Runs the `list` subcommand and returns its exit code.
 pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     let (mut format, mut quiet) = (Format::Table, false);
     while let Some(argument) = next(&mut parser)? {
@@ -50,7 +50,7 @@ pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     Ok(0)
 }
 
-/// Columns as wide as their content, at least 12, with 3 spaces between them, as runc prints them.
+/// Formats a table like runc, with a minimum column width of 12 and 3 spaces of padding.
 fn table(rows: &[Json]) -> String {
     const COLUMNS: [&str; 6] = ["id", "pid", "status", "bundle", "created", "owner"];
     let mut lines: Vec<Vec<String>> = vec![COLUMNS.iter().map(|name| name.to_uppercase()).collect()];

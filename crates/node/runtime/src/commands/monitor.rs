@@ -1,4 +1,4 @@
-//! `gantry-runtime monitor [--early] DIR`
+//! `monitor [--early] DIR`: supervises one container on behalf of the engine.
 
 use lexopt::prelude::*;
 
@@ -8,7 +8,7 @@ use crate::{
     monitor::{self, Start},
 };
 
-/// Stays with one container of the engine.
+/// Runs the `monitor` subcommand and returns its exit code.
 pub fn run(mut parser: lexopt::Parser) -> Result<i32> {
     let (mut start, mut dir) = (Start::Configured, None);
     while let Some(argument) = next(&mut parser)? {

@@ -1,4 +1,4 @@
-//! `pause` and `resume`: freeze a container, and let it continue.
+//! `pause` and `resume`: freeze and thaw a container.
 
 use super::{Global, operand};
 use crate::{
@@ -6,16 +6,16 @@ use crate::{
     oci::Status,
 };
 
-/// Which of the two.
+/// The freezer operation to perform.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// Freeze.
+    /// Freeze all processes in the container.
     Pause,
-    /// Thaw.
+    /// Thaw all processes in the container.
     Resume,
 }
 
-/// Runs the command.
+/// Runs the `pause` or `resume` subcommand and returns its exit code.
 pub fn run(global: &Global, parser: lexopt::Parser, order: Action) -> Result<i32> {
     let id = operand(parser, "ID")?;
     let record = global.store.load(&id)?;

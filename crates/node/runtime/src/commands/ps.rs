@@ -1,5 +1,5 @@
-//! `ps`: the processes of a container. Uses the host's ps(1) with the caller's options, or /proc if there is
-//! no ps.
+//! `ps`: lists a container's processes. Runs the host's ps(1) with the caller's options, or reads /proc if ps
+//! is not installed.
 
 use std::{fs, io, os::unix::fs::MetadataExt, process::Command};
 
@@ -9,7 +9,7 @@ use lexopt::prelude::*;
 use super::{Global, list::Format, next, print, required, text};
 use crate::error::{Context, Error, Result};
 
-/// Runs the command.
+/// Runs the `ps` subcommand and returns its exit code.
 pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     let (mut format, mut id, mut options) = (Format::Table, None, Vec::new());
     while let Some(argument) = next(&mut parser)? {
@@ -51,12 +51,12 @@ pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
     Ok(0)
 }
 
-/// The title, and the lines whose column PID names a process of the container.
+/// Filters ps output down to the header and the rows whose PID is in `pids`.
 fn rows_of(table: &str, pids: &[i32]) -> Result<String> {
     let mut lines = table.lines();
     let title = lines.next().unwrap_or_default();
     let column = title.split_whitespace().position(|name| name == "PID");
-    let column = column.ok_or_else(|| Error::Usage("ps: its options leave out the column PID".into()))?;
+    let column = column.ok_or_else(|| Error::Usage("ps: the output has no PID column".into()))?;
     let ours = |line: &&str| {
         let pid = line.split_whitespace().nth(column).and_then(|word| word.parse::<i32>().ok());
         pid.is_some_and(|pid| pids.contains(&pid))
@@ -70,7 +70,7 @@ fn own_table(pids: &[i32]) -> String {
         let dir = format!("/proc/{pid}");
         let Ok(uid) = fs::metadata(&dir).map(|metadata| metadata.uid()) else { continue };
         let stat = fs::read_to_string(format!("{dir}/stat")).unwrap_or_default();
-        // The field after the state, which follows the last parenthesis of the name (proc(5)).
+        // The PPID is the second field after the command name's closing parenthesis (proc(5)).
         let parent = stat.rsplit(')').next().and_then(|rest| rest.split_whitespace().nth(1)).unwrap_or("-");
         let command = fs::read_to_string(format!("{dir}/cmdline")).unwrap_or_default().replace('\0', " ");
         table.push_str(&format!("{uid:>8} {pid:>8} {parent:>8} {}\n", command.trim_end()));

@@ -1,4 +1,4 @@
-//! `restore`: brings a container back from the files of `checkpoint`.
+//! `restore`: restores a container from a checkpoint.
 
 use std::{
     fs,
@@ -42,15 +42,16 @@ struct Options {
 }
 
 impl Options {
-    /// Whether the container has a terminal, and a caller that takes it.
+    /// Returns whether the container has a terminal, and checks that `--console-socket` is consistent with
+    /// that.
     fn terminal(&self, spec: &Spec) -> Result<bool> {
         let terminal = spec.process.as_ref().is_some_and(|process| process.terminal);
         match (terminal, &self.console_socket) {
-            (true, None) if self.detach => Err(Error::Usage(
-                "a container with a terminal needs --console-socket when nobody stays with it".into(),
-            )),
+            (true, None) if self.detach => {
+                Err(Error::Usage("a detached container with a terminal requires --console-socket".into()))
+            }
             (false, Some(_)) => {
-                Err(Error::Usage("--console-socket is for containers with a terminal".into()))
+                Err(Error::Usage("--console-socket requires a container with a terminal".into()))
             }
             _ => Ok(terminal),
         }
@@ -72,7 +73,7 @@ fn parse(global: &Global, mut parser: lexopt::Parser) -> Result<Options> {
                     "bundle" => bundle = path(&mut parser)?,
                     "detach" => detach = true,
                     "pid-file" => pid_file = Some(path(&mut parser)?),
-                    // criu changes the root itself, and the caller of this command reaps.
+                    // Ignored: CRIU changes the root itself, and reaping is up to the caller.
                     "no-pivot" | "no-subreaper" => {}
                     "lsm-profile" => {
                         settings.more.extend(["--lsm-profile".into(), text(&mut parser)?.into()])
@@ -92,7 +93,7 @@ fn parse(global: &Global, mut parser: lexopt::Parser) -> Result<Options> {
     Ok(Options { settings, bundle, pid_file, console_socket, detach, id })
 }
 
-/// Runs the command.
+/// Runs the `restore` subcommand and returns its exit code.
 pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     let options = parse(global, parser)?;
     let spec = Spec::load(&options.bundle)?;
@@ -102,7 +103,7 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
         devices::check_hosts(&device)?;
     }
     if !options.settings.images.is_dir() {
-        return Err(Error::Usage(format!("there are no images at {}", options.settings.images.display())));
+        return Err(Error::Usage(format!("no checkpoint images in {}", options.settings.images.display())));
     }
     global.store.reserve(&options.id)?;
     let restored = TargetCgroup::new(global, &options.id, &spec).and_then(|place| {
@@ -115,7 +116,7 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     let (RestoredContainer { record, child, terminal, signals }, group) = match restored {
         Ok(restored) => restored,
         Err(error) => {
-            // The first failure matters more than a failure of the clean-up.
+            // Ignore cleanup errors so that the original error is reported.
             let _ = global.store.remove(&options.id);
             return Err(error);
         }
@@ -126,7 +127,7 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     Ok(ended?.exit_code())
 }
 
-/// Where the processes are to be.
+/// The cgroup that the processes are restored into.
 struct TargetCgroup {
     path: String,
     group: Cgroup,
@@ -139,14 +140,14 @@ impl TargetCgroup {
         let (path, scope) = launch::cgroup_of(global.manager, id, spec)?;
         let group = Cgroup::at(&Hierarchies::detect().map_err(fail)?, &path).map_err(fail)?;
         if group.is_occupied() {
-            let problem = format!("{path:?} has processes in it");
+            let problem = format!("{path:?} already contains processes");
             return Err(Error::Config { field: "linux.cgroupsPath".into(), problem });
         }
         Ok(TargetCgroup { path, group, scope })
     }
 
-    /// Makes it, with its limits. systemd makes a scope from a process. That is criu's process, whose
-    /// children are restored in the scope.
+    /// Creates the cgroup and applies its limits. A systemd scope needs an initial process, so it is created
+    /// with CRIU's PID and inherited by the restored children.
     fn make(&self, id: &str, spec: &Spec, criu: Option<i32>) -> Result<()> {
         let resources = spec.linux.as_ref().and_then(|linux| linux.resources.as_ref());
         if let (Some(scope), Some(criu)) = (&self.scope, criu) {
@@ -156,7 +157,7 @@ impl TargetCgroup {
         limits::apply(&self.group, &limits::for_new(resources)?, id)
     }
 
-    /// Removes it. The first failure matters more than failures of the clean-up.
+    /// Removes the cgroup after a failed restore, ignoring errors.
     fn undo(&self) {
         let _ = self.group.kill_all();
         if let Some(scope) = &self.scope {
@@ -186,8 +187,8 @@ fn restore(
     global.store.keep_config(id, spec)?;
     let signals = if options.detach { None } else { Some(foreground::take_signals()?) };
     if signals.is_some() {
-        // criu ends afterwards, and its children become ours.
-        process::become_subreaper().context(|| "become sub-reaper".to_owned())?;
+        // The restored processes are reparented to this process when CRIU exits.
+        process::become_subreaper().context(|| "become a subreaper".to_owned())?;
     }
     let root = plan::rootfs_path(&options.bundle, spec)?;
     mount_root(&root)?;
@@ -223,10 +224,10 @@ fn restore(
 }
 
 fn found_after(id: &str) -> String {
-    format!("find the first process of {id} after criu")
+    format!("find the restored init process of {id}")
 }
 
-/// Lets criu restore the container. Returns the first process and the master of its terminal.
+/// Restores the container with CRIU. Returns the init process's PID and the PTY master, if any.
 fn run_criu(
     global: &Global,
     options: &Options,
@@ -237,7 +238,7 @@ fn run_criu(
 ) -> Result<(i32, Option<OwnedFd>)> {
     let id = &options.id;
     let pid_file = global.store.dir(id).join("criu.pid");
-    // A folder that a killed command left behind would make criu fail.
+    // A stale PID file from an interrupted restore would make CRIU fail.
     let _ = fs::remove_file(&pid_file);
     let groups = criu::group_mounts(spec, &place.group);
     let mut arguments =
@@ -248,7 +249,7 @@ fn run_criu(
     if terminal || place.scope.is_some() {
         let before = |criu| if place.scope.is_some() { place.make(id, spec, Some(criu)) } else { Ok(()) };
         let answer = options.settings.ask(&arguments, before)?;
-        let missing = |what: &str| std::io::Error::other(format!("criu told no {what}"));
+        let missing = |what: &str| std::io::Error::other(format!("criu did not return a {what}"));
         let pid = answer.pid.ok_or_else(|| missing("process")).context(|| found_after(id))?;
         if terminal && answer.terminal.is_none() {
             return Err(missing("terminal")).context(|| found_after(id));
@@ -261,8 +262,8 @@ fn run_criu(
     Ok((pid, None))
 }
 
-/// The path under which criu finds it. Inside a user namespace, criu cannot look into a folder that only root
-/// may read.
+/// Returns the path at which to mount the null device for CRIU. From inside a user namespace, CRIU cannot
+/// access the root-only state directory.
 fn null_path(global: &Global, id: &str, spec: &Spec) -> PathBuf {
     if criu::has_user_namespace(spec) {
         PathBuf::from(format!("/run/gantry-runtime-null.{}", std::process::id()))
@@ -271,8 +272,8 @@ fn null_path(global: &Global, id: &str, spec: &Spec) -> PathBuf {
     }
 }
 
-/// A read-only mount of the null device, for masked files: criu gives a mount the flags of its source. It is
-/// in the mount namespace of this command, and disappears when it is dropped.
+/// A read-only mount of /dev/null that serves as the source for masked files, because CRIU copies a mount's
+/// flags from its source. It lives in this process's mount namespace and is unmounted on drop.
 struct ReadOnlyNull(PathBuf);
 
 impl ReadOnlyNull {
@@ -286,15 +287,18 @@ impl ReadOnlyNull {
 
 impl Drop for ReadOnlyNull {
     fn drop(&mut self) {
-        // Leftovers disappear with this command and with the container's folder.
+        // On failure, the mount goes away when this process exits, and the file is removed with the state
+        // directory.
         let _ = gantry_linux::mount::unmount(&self.0);
         let _ = fs::remove_file(&self.0);
     }
 }
 
-/// criu needs the root to be a mount. It is one in a mount namespace of this command, which ends with the
-/// command. Mounts there are slaves. So nothing reaches the host, and criu can make the container's mounts
-/// slaves of the same masters as before.
+/// Bind-mounts the rootfs onto itself in a new mount namespace, because CRIU requires the root to be a mount
+/// point.
+///
+/// All mounts in that namespace are slaves, so nothing propagates to the host and CRIU can reattach the
+/// container's mounts to their original masters.
 fn mount_root(root: &Path) -> Result<()> {
     let words = || format!("mount root file system {}", root.display());
     namespace::unshare(Namespaces::MOUNT).context(words)?;

@@ -1,4 +1,4 @@
-//! `run`: create, start, stay until the end, delete.
+//! `run`: creates and starts a container, waits for it to exit, and deletes it.
 
 use std::os::fd::{AsFd, OwnedFd};
 
@@ -18,14 +18,14 @@ use crate::{
     state::Owner,
 };
 
-/// Runs the command.
+/// Runs the `run` subcommand and returns its exit code.
 pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     let options = Options::parse(Command::Run, parser)?;
     global.store.reserve(&options.id)?;
     let (spec, choices, signals) = match prepare(global, &options) {
         Ok(prepared) => prepared,
         Err(error) => {
-            // The first failure matters more than a failure of the clean-up.
+            // Ignore cleanup errors so that the original error is reported.
             let _ = global.store.remove(&options.id);
             return Err(error);
         }
@@ -42,7 +42,7 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     let (terminal, notify) = match start(global, &options, &spec, &mut created) {
         Ok(started) => started,
         Err(error) => {
-            // As above.
+            // Ignore cleanup errors so that the original error is reported.
             let _ = created.undo(&global.store);
             return Err(error);
         }

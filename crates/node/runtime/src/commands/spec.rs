@@ -1,4 +1,4 @@
-//! `spec`: writes an initial configuration.
+//! `spec`: writes a default `config.json`.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ use crate::{
     },
 };
 
-/// A configuration like that of an ordinary Docker container with these arguments.
+/// Returns a spec that runs `args` with Docker's default container settings.
 pub fn ordinary(args: &[&str]) -> Spec {
     let caps = defaults::capabilities();
     let mut namespaces = defaults::namespaces();
@@ -44,15 +44,15 @@ pub fn ordinary(args: &[&str]) -> Spec {
     }
 }
 
-/// Who will run the container.
+/// The user that the generated spec is intended for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RunAs {
     Root,
     Caller,
 }
 
-/// Leaves out settings that an ordinary user may not have. He is root in a user namespace, on the host's
-/// network, without cgroups of his own.
+/// Converts `spec` for rootless use: maps the user to root in a user namespace, uses the host network and
+/// removes the cgroup settings.
 fn without_root(spec: &mut Spec, uid: u32, gid: u32) {
     let linux = spec.linux.get_or_insert_default();
     linux.namespaces.retain(|namespace| namespace.kind != NamespaceKind::Network);
@@ -61,10 +61,10 @@ fn without_root(spec: &mut Spec, uid: u32, gid: u32) {
     linux.gid_mappings = vec![IdMapping { container_id: 0, host_id: gid, size: 1 }];
     linux.resources = None;
     for mount in &mut spec.mounts {
-        // Ids that are not mapped cannot own anything.
+        // Unmapped IDs cannot own files.
         mount.options.retain(|option| !option.starts_with("gid=") && !option.starts_with("uid="));
         if mount.destination == "/sys" {
-            // A new sysfs needs the container's own network namespace.
+            // Mounting a new sysfs requires a private network namespace.
             mount.kind = Some("none".to_owned());
             mount.source = Some("/sys".to_owned());
             mount.options = ["rbind", "nosuid", "noexec", "nodev", "ro"].map(str::to_owned).to_vec();
@@ -73,14 +73,14 @@ fn without_root(spec: &mut Spec, uid: u32, gid: u32) {
     spec.mounts.retain(|mount| mount.kind.as_deref() != Some("cgroup"));
 }
 
-/// Runs the command.
+/// Runs the `spec` subcommand and returns its exit code.
 pub fn run(mut parser: lexopt::Parser) -> Result<i32> {
     let (mut bundle, mut rights) = (PathBuf::from("."), RunAs::Root);
     while let Some(argument) = next(&mut parser)? {
         match argument {
             Short('b') | Long("bundle") => bundle = path(&mut parser)?,
             Long("rootless") => {
-                // Here it is a switch, but before the command it is an option with a value.
+                // Unlike the global `--rootless` option, this one is a boolean flag.
                 let value = parser.optional_value().unwrap_or_else(|| "true".into());
                 if value != "false" && value != "0" {
                     rights = RunAs::Caller;

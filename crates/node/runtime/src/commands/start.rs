@@ -1,4 +1,4 @@
-//! `start`: lets a created container run its program.
+//! `start`: executes the command of a created container.
 
 use std::fs;
 
@@ -15,22 +15,18 @@ use crate::{
     state::{Owner, Record},
 };
 
-/// Runs the command.
+/// Runs the `start` subcommand and returns its exit code.
 pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     let id = operand(parser, "ID")?;
     let held = global.store.lock(&id)?;
     let mut record = held.load()?;
     require_created(&record)?;
     if record.owner == Owner::Monitor {
-        return Err(Error::WrongState {
-            operation: "start",
-            id,
-            status: "started by its monitor only".into(),
-        });
+        return Err(Error::WrongState { operation: "start", id, status: "managed by its monitor".into() });
     }
     let dir = held.dir();
-    // The request of a `start` that was killed may still be queued. The init process then serves that one and
-    // closes its socket, and the container's new status says more than the socket's error.
+    // A request from an interrupted `start` may still be queued. The init process then handles that request
+    // and closes its socket, so the container's new status is more informative than the socket error.
     let was_attempted = held.start_was_attempted()?;
     let explain = |error: Error| match error {
         Error::Io { .. } if was_attempted => {
@@ -39,22 +35,22 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
         _ => error,
     };
     let channel = start_socket::connect(&dir)
-        .context(|| format!("reach the first process of {id}"))
+        .context(|| format!("connect to the init process of {id}"))
         .map_err(explain)?;
     let spec = Spec::load(&dir);
     let notify = Notify::listen(&dir)?;
     let pidfd = process::pidfd(record.pid);
-    // This comes before the start order, so that nothing has started if the disk is full. If a start is
-    // killed, the socket shows how far it came.
+    // Save the state first, so that a full disk fails the command before anything starts. If `start` is
+    // interrupted, the start socket shows whether the container has started.
     record.started = true;
     held.save(&record)?;
     channel.notify(ToInit::Start).context(|| format!("start container {id}")).map_err(explain)?;
     launch::outcome(&channel, None).map_err(explain)?;
-    // It is no longer needed. `delete` removes it too.
+    // Best effort: `delete` also removes the socket.
     let _ = fs::remove_file(dir.join(START_SOCKET));
     if let Ok(spec) = spec {
         launch::run_poststart(&spec, &record.state(Status::Running)).inspect_err(|_| {
-            // A program that has ended by itself need not be killed.
+            // The process may have already exited.
             let _ = super::kill::send(&record, libc::SIGKILL, false);
         })?;
     }

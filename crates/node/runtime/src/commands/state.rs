@@ -1,16 +1,17 @@
-//! `state`: the container's state, as JSON of the specification with runc's additions.
+//! `state`: prints the container's OCI state as JSON, with runc's extra fields.
 
 use super::{Global, operand, print};
 use crate::{error::Result, state::Record};
 
-/// Runs the command.
+/// Runs the `state` subcommand and returns its exit code.
 pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     let record = global.store.load(&operand(parser, "ID")?)?;
     print(&format!("{:#}\n", document(global, &record)?))?;
     Ok(0)
 }
 
-/// The state with runc's additions. Callers also read `pid` and `rootfs` of a stopped container.
+/// Returns the OCI state with runc's extra fields. Callers expect `pid` and `rootfs` even for a stopped
+/// container.
 pub fn document(global: &Global, record: &Record) -> Result<serde_json::Value> {
     let status = record.status(&record.group()?);
     let state = record.state(status);

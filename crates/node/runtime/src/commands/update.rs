@@ -1,4 +1,4 @@
-//! `update`: changes the limits of a container.
+//! `update`: changes a container's resource limits.
 
 use std::io::Read;
 
@@ -12,7 +12,7 @@ use crate::{
     oci::{self, BlockIo, Cpu, IntelRdt, Memory, Pids, Resources},
 };
 
-/// What is to be changed.
+/// The parsed arguments of `update`.
 #[derive(Default)]
 struct Changes {
     resources: Resources,
@@ -42,20 +42,20 @@ fn parse(mut parser: lexopt::Parser) -> Result<Changes> {
         }
     }
     if let Some(file) = file {
-        // As with runc, all other options are ignored then.
+        // As in runc, `--resources` overrides all other options.
         changes.resources = read(&file)?;
         changes.from_file = true;
     }
     Ok(changes)
 }
 
-/// One option that limits a resource; false when there is no such option.
+/// Parses one resource option. Returns `false` if `name` is unknown.
 fn resource(resources: &mut Resources, name: &str, parser: &mut lexopt::Parser) -> Result<bool> {
     match name {
         "memory" => memory(resources).limit = Some(bytes(parser)?),
         "memory-reservation" => memory(resources).reservation = Some(bytes(parser)?),
         "memory-swap" => memory(resources).swap = Some(bytes(parser)?),
-        // The kernel no longer has a limit for its own memory. runc accepts these options and does nothing.
+        // Linux no longer supports kernel memory limits. runc also accepts and ignores these options.
         "kernel-memory" | "kernel-memory-tcp" => drop(text(parser)?),
         "cpu-share" | "cpu-shares" => cpu(resources).shares = Some(number(parser)?),
         "cpu-quota" => cpu(resources).quota = Some(number(parser)?),
@@ -75,7 +75,7 @@ fn resource(resources: &mut Resources, name: &str, parser: &mut lexopt::Parser) 
     Ok(true)
 }
 
-/// Runs the command.
+/// Runs the `update` subcommand and returns its exit code.
 pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     let changes = parse(parser)?;
     let record = global.store.load(&required(changes.id, "ID")?)?;
@@ -88,7 +88,7 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     if changes.rdt != IntelRdt::default() && !changes.from_file {
         let group = record.resctrl.as_ref().ok_or_else(|| Error::Config {
             field: "linux.intelRdt".into(),
-            problem: format!("container {} was made without it", record.id),
+            problem: format!("container {} was created without Intel RDT", record.id),
         })?;
         group.change(&changes.rdt)?;
     }
@@ -117,7 +117,7 @@ fn read(source: &str) -> Result<Resources> {
     } else {
         bytes = std::fs::read(source).context(words)?;
     }
-    // Without this check, a list would be read as the members in order.
+    // Require an object, because serde would also accept an array as the struct's fields in order.
     let parsed = serde_json::from_slice::<serde_json::Map<String, serde_json::Value>>(&bytes)
         .and_then(|_| oci::parse::<Resources>(&bytes));
     parsed.map_err(|error| Error::Usage(format!("{source}: {error}")))

@@ -1,10 +1,10 @@
-//! Speaking to criu over a socket. Its command line cannot hand out the master of a container's terminal, or
-//! wait until systemd has put criu into the scope of the container that it restores.
+//! CRIU RPC client. Unlike CRIU's command line, RPC can return a container's PTY master, and it lets systemd
+//! move CRIU into the container's scope before the restore begins.
 //!
-//! `criu swrk FD` takes one request on the socket FD. It reports its steps as notifications, each of which
-//! needs an answer, and sends its own answer at the end. The messages are protobuf (images/rpc.proto of
-//! criu). Each argument that [`super::Settings`] decided becomes the field with the same meaning, so there is
-//! only one list of settings for criu.
+//! `criu swrk FD` serves one request on the socket FD. It reports progress through notifications, each of
+//! which must be acknowledged, and then sends a response. Messages are protobuf (images/rpc.proto in CRIU).
+//! Requests are translated from the arguments built by [`super::Settings`], so both modes share one set of
+//! options.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -23,32 +23,32 @@ use rustix::{
 
 use crate::channel;
 
-/// What criu answered.
+/// CRIU's response to an RPC request.
 #[derive(Debug, Default)]
 pub struct Response {
-    /// Whether it did what was asked.
+    /// Whether the request succeeded.
     pub success: bool,
-    /// Its own words about a failure.
+    /// CRIU's error message, or empty if there is none.
     pub warning: String,
-    /// The first process that it restored.
+    /// PID of the restored init process.
     pub pid: Option<i32>,
-    /// The master of the container's terminal.
+    /// The container's PTY master, if it has a terminal.
     pub terminal: Option<OwnedFd>,
 }
 
-// criu_req_type.
+// Values of criu_req_type.
 const DUMP: u64 = 1;
 const RESTORE: u64 = 2;
 const NOTIFY: u64 = 6;
 
-/// A criu that waits for a request.
+/// A `criu swrk` process that is waiting for a request.
 pub struct Session {
     child: Child,
     socket: Option<OwnedFd>,
 }
 
 impl Session {
-    /// Starts it.
+    /// Spawns `criu swrk` on a new socket pair.
     pub fn start(criu: &Path) -> io::Result<Session> {
         let (ours, theirs) =
             rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
@@ -59,15 +59,16 @@ impl Session {
         Ok(Session { child, socket: Some(ours) })
     }
 
-    /// Its process.
+    /// Returns CRIU's PID.
     pub fn pid(&self) -> i32 {
         self.child.id().cast_signed()
     }
 
-    /// Lets it carry out arguments that begin with `dump` or `restore`.
+    /// Sends `arguments`, which must begin with `dump` or `restore`, as a request and waits for the response.
     pub fn request(&self, arguments: &[OsString]) -> io::Result<Response> {
         let Some(socket) = &self.socket else { return Err(io::ErrorKind::NotConnected.into()) };
-        // The request names folders by descriptors of this process, which stay open until the answer.
+        // The request refers to directories by file descriptor, so it must stay alive until the response
+        // arrives.
         let mut request = Request::default();
         request.take(arguments)?;
         channel::send(socket.as_fd(), &request.message(), None)?;
@@ -77,20 +78,20 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        // It ends after its answer, or when its caller is gone.
+        // CRIU exits after it responds or when the socket is closed.
         drop(self.socket.take());
-        // It is a child that nobody else waits for.
+        // Reap the child to avoid a zombie.
         let _ = self.child.wait();
     }
 }
 
-/// Answers notifications until criu answers the request.
+/// Acknowledges notifications until CRIU sends its response.
 fn read_response(socket: &OwnedFd) -> io::Result<Response> {
     let mut terminal = None;
     loop {
         let (packet, fd) = channel::receive(socket.as_fd())?;
         if packet.is_empty() {
-            let problem = "criu ended without an answer";
+            let problem = "criu exited without a response";
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, problem));
         }
         let fields = fields(&packet)?;
@@ -99,7 +100,7 @@ fn read_response(socket: &OwnedFd) -> io::Result<Response> {
         if number(1) != Some(NOTIFY) {
             return answer(&fields, terminal);
         }
-        // The only one with a descriptor is `orphan-pts-master`.
+        // Only the `orphan-pts-master` notification carries a file descriptor.
         terminal = fd.or(terminal);
         let mut done = Message::default();
         done.number(1, NOTIFY);
@@ -108,13 +109,13 @@ fn read_response(socket: &OwnedFd) -> io::Result<Response> {
     }
 }
 
-/// criu_resp.
+/// Decodes a `criu_resp` message.
 fn answer(list: &[(u64, Field<'_>)], terminal: Option<OwnedFd>) -> io::Result<Response> {
     let mut answer = Response { terminal, ..Response::default() };
     for (field, value) in list {
         match (field, value) {
             (2, Field::Number(success)) => answer.success = *success == 1,
-            // criu_restore_resp: the pid.
+            // criu_restore_resp, which contains the PID.
             (4, Field::Bytes(restored)) => {
                 let restored = fields(restored)?;
                 let pid = restored.iter().find(|(field, _)| *field == 1).map(|(_, value)| value.number());
@@ -127,7 +128,7 @@ fn answer(list: &[(u64, Field<'_>)], terminal: Option<OwnedFd>) -> io::Result<Re
     Ok(answer)
 }
 
-/// A request that grows.
+/// Builder for an RPC request.
 #[derive(Default)]
 struct Request {
     kind: u64,
@@ -155,13 +156,13 @@ impl Request {
             match (flag, name.split_once('=')) {
                 (Some((_, field)), _) => self.options.number(*field, 1),
                 (_, Some(("--manage-cgroups", mode))) => {
-                    // criu_cg_mode.
+                    // In the order of criu_cg_mode.
                     let modes = ["ignore", "none", "props", "soft", "full", "strict"];
                     let mode = modes.iter().position(|known| *known == mode).unwrap_or(3);
                     self.options.number(34, mode as u64);
                 }
                 _ if name == "-v4" => self.options.number(9, 4),
-                // It is what a request gets anyway.
+                // RPC restores are always detached.
                 _ if name == "--restore-detached" => {}
                 _ => self.with_value(name, rest.next().unwrap_or_default())?,
             }
@@ -185,7 +186,7 @@ impl Request {
             "--work-dir" => self.dir(17, value)?,
             "--tree" => self.options.number(2, number()),
             "--status-fd" => self.options.number(49, number()),
-            // CLONE_NEWNET, the only namespace that criu makes empty.
+            // CLONE_NEWNET, the only namespace that CRIU can leave empty.
             "--empty-ns" if bytes == b"net" => self.options.number(38, 0x4000_0000),
             "--cgroup-root" => {
                 let mut root = Message::default();
@@ -204,17 +205,17 @@ impl Request {
                 inherited.number(2, fd);
                 self.options.bytes(27, &inherited.0);
             }
-            // The pid is in the answer.
+            // The response contains the PID.
             "--pidfile" => {}
             _ => {
-                let problem = format!("criu cannot be told {name} over its socket");
+                let problem = format!("option {name} is not supported over criu RPC");
                 return Err(io::Error::new(io::ErrorKind::Unsupported, problem));
             }
         }
         Ok(())
     }
 
-    /// criu opens a folder through the descriptor that the requester has open.
+    /// Sets a directory field. CRIU opens the directory through this process's file descriptor.
     fn dir(&mut self, field: u64, path: &OsStr) -> io::Result<()> {
         let dir = OwnedFd::from(fs::File::open(path)?);
         self.options.number(field, u64::from(dir.as_raw_fd().unsigned_abs()));
@@ -223,7 +224,7 @@ impl Request {
     }
 }
 
-/// Options without a value, and their fields of criu_opts.
+/// Boolean options and their field numbers in `criu_opts`.
 const FLAGS: &[(&str, u64)] = &[
     ("--leave-running", 3),
     ("--ext-unix-sk", 4),
@@ -235,7 +236,7 @@ const FLAGS: &[(&str, u64)] = &[
     ("--lazy-pages", 48),
 ];
 
-/// Options with a text.
+/// String options and their field numbers in `criu_opts`.
 const TEXTS: &[(&str, u64)] = &[
     ("--log-file", 10),
     ("--root", 13),
@@ -246,7 +247,7 @@ const TEXTS: &[(&str, u64)] = &[
     ("--lsm-mount-context", 63),
 ];
 
-/// A message of protobuf: fields, each a key and a number or bytes with their length.
+/// An encoded protobuf message with varint and length-delimited fields.
 #[derive(Default)]
 struct Message(Vec<u8>);
 
@@ -286,9 +287,9 @@ impl Field<'_> {
     }
 }
 
-/// The fields of a message.
+/// Decodes a protobuf message into field numbers and values.
 fn fields(mut bytes: &[u8]) -> io::Result<Vec<(u64, Field<'_>)>> {
-    let broken = || io::Error::new(io::ErrorKind::InvalidData, "criu's answer is not protobuf");
+    let broken = || io::Error::new(io::ErrorKind::InvalidData, "criu's response is not valid protobuf");
     let mut list = Vec::new();
     while !bytes.is_empty() {
         let key = varint(&mut bytes).ok_or_else(broken)?;
@@ -301,7 +302,7 @@ fn fields(mut bytes: &[u8]) -> io::Result<Vec<(u64, Field<'_>)>> {
                 bytes = rest;
                 Field::Bytes(value)
             }
-            // criu's messages have no numbers of fixed width.
+            // CRIU's messages have no fixed-width fields.
             _ => return Err(broken()),
         };
         list.push((key >> 3, value));
@@ -389,7 +390,7 @@ mod tests {
             [(1, Field::Number(u64::MAX)), (2000, Field::Bytes(&[7; 300]))]
         );
         for cut in 1..message.0.len() {
-            // A message that is cut in the middle of a field is refused, and nothing beyond its end is read.
+            // A truncated message must not cause an out-of-bounds read.
             let _ = fields(&message.0[..cut]);
         }
         assert!(fields(&[0x80; 11]).is_err());

@@ -1,4 +1,4 @@
-//! Joining the container's cgroups from inside, and showing them in the container.
+//! Joins the container's cgroups from the init process and mounts them in the container.
 
 use std::os::fd::AsFd;
 
@@ -16,20 +16,20 @@ use crate::{
     plan::{Plan, PlannedMount},
 };
 
-/// Waits for the cgroups, which the runtime makes meanwhile, and joins them. Does this at most once.
+/// Joins the cgroups on first use. The runtime creates them concurrently, so joining may block.
 pub struct CgroupJoiner<'a> {
     channel: &'a Channel,
     group: gantry_linux::cgroup::Cgroup,
     id: String,
     new_namespace: bool,
-    /// This process writes to the cgroups itself. In a user namespace it may not do that, and the runtime has
-    /// moved it.
+    /// Whether init moves itself into the cgroups. In a user namespace it lacks permission, so the runtime
+    /// moves it.
     joins: bool,
     joined: bool,
 }
 
 impl<'a> CgroupJoiner<'a> {
-    /// Nothing happens before it is needed.
+    /// Creates a joiner without waiting for the cgroups.
     pub fn new(plan: &Plan, channel: &'a Channel) -> CgroupJoiner<'a> {
         CgroupJoiner {
             channel,
@@ -41,7 +41,7 @@ impl<'a> CgroupJoiner<'a> {
         }
     }
 
-    /// Joins, if that has not happened yet.
+    /// Waits for the cgroups and joins them. Later calls do nothing.
     pub fn join(&mut self) -> Result<()> {
         if self.joined {
             return Ok(());
@@ -58,28 +58,28 @@ impl<'a> CgroupJoiner<'a> {
         Ok(())
     }
 
-    /// The folders to show, and whether the namespace hides the folders above them.
+    /// Returns the cgroup directories to mount and whether the container has its own cgroup namespace.
     pub fn namespace(&self) -> (&[CgroupDir], bool) {
         (self.group.dirs(), self.new_namespace)
     }
 }
 
-/// Shows the container's own cgroups at the mount's destination.
+/// Mounts the container's cgroups at the mount's destination.
 pub fn mount(
     rootfs: &Rootfs,
     mount: &PlannedMount,
     (dirs, own_namespace): (&[CgroupDir], bool),
 ) -> Result<()> {
-    let words = || "show the container's groups".to_owned();
+    let words = || "mount the container's cgroups".to_owned();
     let v1: Vec<&CgroupDir> = dirs.iter().filter(|dir| dir.version == Version::V1).collect();
     if v1.is_empty() || mount.kind == "cgroup2" {
         let Some(dir) = dirs.iter().find(|dir| dir.version == Version::V2) else {
             return match mount.kind.as_str() {
                 "cgroup2" => Err(Error::Config {
                     field: "mounts".into(),
-                    problem: format!("{}: this host has no cgroups of version 2", mount.destination),
+                    problem: format!("{}: cgroup v2 is not available on this host", mount.destination),
                 }),
-                // Without any cgroups there is nothing to show.
+                // The host has no cgroups to mount.
                 _ => Ok(()),
             };
         };
@@ -91,8 +91,8 @@ pub fn mount(
     let tmpfs = DetachedMount::new("tmpfs", Some("tmpfs"), &[Parameter::Value("mode", "755")], writable)
         .context(words)?;
     let tmpfs = rootfs.attach_at(&mount.destination, tmpfs, MountPointKind::Dir)?;
-    // From here on everything happens beneath it, even if the path to it changes.
-    let top = Root::from_fd(tmpfs.try_clone().context(words)?, "the container's groups");
+    // Resolve everything relative to the tmpfs file descriptor, in case its path changes.
+    let top = Root::from_fd(tmpfs.try_clone().context(words)?, "the container's cgroups");
     for dir in v1 {
         let name = dir.mount.file_name().unwrap_or_default().to_string_lossy().into_owned();
         top.mkdir(&name, 0o755).context(words)?;
@@ -100,7 +100,7 @@ pub fn mount(
         let tree = view(dir, own_namespace)?;
         set_options(&tree, mount)?;
         tree.attach(place.as_fd()).context(words)?;
-        // Controllers that share a hierarchy can be found under each of their names.
+        // Add a symlink for each co-mounted controller.
         for controller in dir.controllers.iter().filter(|c| dir.controllers.len() > 1 && **c != name) {
             top.symlink(&name, controller).context(words)?;
         }
@@ -113,14 +113,14 @@ pub fn mount(
 }
 
 fn set_options(tree: &DetachedMount, mount: &PlannedMount) -> Result<()> {
-    let words = || "change its attributes".to_owned();
+    let words = || "set mount attributes".to_owned();
     tree.set(Depth::This, mount.options.own).context(words)?;
     tree.set(Depth::Recursive, mount.options.recursive).context(words)
 }
 
-/// A view of one hierarchy that begins at the container's cgroup.
+/// Returns a mount of one hierarchy, rooted at the container's cgroup.
 fn view(dir: &CgroupDir, own_namespace: bool) -> Result<DetachedMount> {
-    let words = || format!("show cgroup {}", dir.path.display());
+    let words = || format!("mount cgroup {}", dir.path.display());
     if !own_namespace {
         let tree = DetachedMount::bind(&dir.path, Depth::This).context(words)?;
         tree.set(Depth::This, Attributes::propagation(Propagation::Private)).context(words)?;

@@ -1,4 +1,4 @@
-//! Filling a new tmpfs with what it will hide (option `tmpcopyup`).
+//! The `tmpcopyup` mount option, which fills a new tmpfs with the contents of the directory that it covers.
 
 use std::{
     ffi::OsStr,
@@ -15,8 +15,7 @@ use rustix::fs::{FileType, Stat};
 
 use crate::error::{Context, Result};
 
-/// Copies the content of a folder of the root into a mount that is not attached yet. A missing folder has no
-/// content.
+/// Copies the contents of `dir` in the rootfs into a detached mount. Does nothing if `dir` does not exist.
 pub fn fill(root: &Root, dir: &Path, tree: &DetachedMount) -> Result<()> {
     let words = || format!("copy {} into its tmpfs", dir.display());
     let source = match root.subroot(dir) {
@@ -27,7 +26,7 @@ pub fn fill(root: &Root, dir: &Path, tree: &DetachedMount) -> Result<()> {
     copy(&source, &target).context(words)
 }
 
-/// Copies level by level. Nothing outside the root is reached, whatever links the image has.
+/// Copies a directory tree. Symlinks in the image cannot escape `source`.
 fn copy(source: &Root, target: &Root) -> std::result::Result<(), RootError> {
     let top = PathBuf::from(".");
     let mut dirs = vec![top.clone()];
@@ -43,7 +42,8 @@ fn copy(source: &Root, target: &Root) -> std::result::Result<(), RootError> {
             }
         }
     }
-    // Copying into a folder has changed its times, and its mode may forbid writing.
+    // Set directory attributes last, because adding entries changes the timestamps and the mode may forbid
+    // writing.
     for dir in all.iter().rev() {
         let stat = source.stat(dir, Links::Keep)?;
         if *dir != top {
@@ -79,8 +79,7 @@ fn attributes(source: &Root, target: &Root, path: &Path, stat: &Stat) -> std::re
         target.chmod(path, stat.st_mode & 0o7777)?;
     }
     for name in source.list_xattrs(path, Links::Keep)? {
-        // A tmpfs keeps attributes that decide about rights. It may refuse others, and cp(1) accepts that
-        // too.
+        // tmpfs supports the security-related xattrs but may reject others. Ignore that, as cp(1) does.
         if let Some(value) = source.get_xattr(path, Links::Keep, OsStr::new(&name))? {
             let _ = target.set_xattr(path, Links::Keep, &name, &value);
         }

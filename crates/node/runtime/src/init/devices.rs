@@ -1,4 +1,4 @@
-//! Device nodes of a container, the links of /dev, and its console.
+//! Device nodes, /dev symlinks and the container's console.
 
 use std::{
     os::fd::{AsFd, BorrowedFd, OwnedFd},
@@ -19,7 +19,7 @@ use crate::{
     privilege::Privilege,
 };
 
-/// A device as the kernel knows it.
+/// The file type and device number of a device node.
 struct Node {
     kind: FileType,
     number: u64,
@@ -58,32 +58,39 @@ impl Node {
 fn mismatch_error(device: &Device) -> Error {
     Error::Config {
         field: "linux.devices".into(),
-        problem: format!("{} of the host, which a user namespace shows, is another device", device.path),
+        problem: format!(
+            "{} must be bind-mounted in a user namespace, but is a different device on the host",
+            device.path
+        ),
     }
 }
 
-/// Refuses a device that has other numbers on this host.
+/// Checks that the host has the same device at `device.path`.
+///
+/// # Errors
+///
+/// Fails if the device entry is invalid, or if the host's node is missing or has a different type or number.
 pub fn check_hosts(device: &Device) -> Result<()> {
     let stat =
-        rustix::fs::stat(device.path.as_str()).context(|| format!("examine the host's {}", device.path))?;
+        rustix::fs::stat(device.path.as_str()).context(|| format!("stat host device {}", device.path))?;
     if Node::from_device(device)?.is(&stat) { Ok(()) } else { Err(mismatch_error(device)) }
 }
 
 impl Rootfs {
-    /// Makes device nodes and the links of /dev.
+    /// Creates the device nodes and /dev symlinks.
     pub fn devices(&self, plan: &Plan) -> Result<()> {
         if is_bound(plan, "/dev") {
-            // This is the host's /dev: everything exists, and nothing may be made in it.
+            // /dev is bind-mounted from the host, so it is already populated and must not be modified.
             return Ok(());
         }
         let listed = plan.spec.linux.as_ref().map(|linux| linux.devices.as_slice()).unwrap_or_default();
         for device in defaults::devices_with(listed) {
             if is_mounted(plan, &device.path) {
-                // Another device was requested in its place: /dev/urandom at /dev/random.
+                // A mount overrides this device, for example /dev/urandom at /dev/random.
                 continue;
             }
             let node = Node::from_device(&device)?;
-            // A user namespace may not make devices. Everybody may make a fifo.
+            // Device nodes cannot be created in a user namespace, but FIFOs can.
             let bound = is_in_user_namespace(plan) && node.kind != FileType::Fifo;
             if bound { self.bind_device(&device, &node) } else { self.make_device(&device, &node) }
                 .map_err(|error| error_in(&format!("create device {}", device.path), error))?;
@@ -97,7 +104,9 @@ impl Rootfs {
         let made = match make() {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 if let Some(parent) = Path::new(&device.path).parent() {
-                    self.root.mkdir_all(parent, 0o755).context(|| "create its folder".to_owned())?;
+                    self.root
+                        .mkdir_all(parent, 0o755)
+                        .context(|| "create the parent directory".to_owned())?;
                 }
                 make()
             }
@@ -106,11 +115,14 @@ impl Rootfs {
         match made {
             Ok(()) => {}
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
-                let stat = self.root.stat(&device.path, Links::Keep).context(|| "examine it".to_owned())?;
+                let stat = self
+                    .root
+                    .stat(&device.path, Links::Keep)
+                    .context(|| "stat the existing file".to_owned())?;
                 return if node.is(&stat) {
                     Ok(())
                 } else {
-                    Err(error).context(|| "replace another file".to_owned())
+                    Err(error).context(|| "replace the existing file".to_owned())
                 };
             }
             Err(error) => return Err(error).context(|| "mknod".to_owned()),
@@ -118,16 +130,16 @@ impl Rootfs {
         let (uid, gid) = (device.uid.unwrap_or(0), device.gid.unwrap_or(0));
         if (uid, gid) != (0, 0) {
             let owner = Owner { uid: Some(uid), gid: Some(gid) };
-            self.root.chown(&device.path, Links::Keep, owner).context(|| "set its owner".to_owned())?;
+            self.root.chown(&device.path, Links::Keep, owner).context(|| "set the owner".to_owned())?;
         }
         Ok(())
     }
 
-    /// Binds the host's device, if it is the intended one.
+    /// Bind-mounts the host's device after checking its type and number.
     fn bind_device(&self, device: &Device, node: &Node) -> Result<()> {
         let path = Path::new(&device.path);
-        let tree = DetachedMount::bind(path, Depth::This).context(|| "open the host's".to_owned())?;
-        let stat = rustix::fs::fstat(&tree).context(|| "examine the host's".to_owned())?;
+        let tree = DetachedMount::bind(path, Depth::This).context(|| "open the host device".to_owned())?;
+        let stat = rustix::fs::fstat(&tree).context(|| "stat the host device".to_owned())?;
         if !node.is(&stat) {
             return Err(mismatch_error(device));
         }
@@ -149,13 +161,14 @@ impl Rootfs {
         }
         for (target, link) in links {
             match self.root.symlink(target, link) {
-                // The image's own node would open the host's terminals (config-linux.md, "Default Devices").
+                // A ptmx node from the image would allocate PTYs on the host (config-linux.md, "Default
+                // Devices").
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists && link == "/dev/ptmx" => {
                     self.root.unlink(link).context(|| format!("replace {link}"))?;
-                    self.root.symlink(target, link).context(|| format!("link {link}"))?;
+                    self.root.symlink(target, link).context(|| format!("create symlink {link}"))?;
                 }
                 Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
-                    return Err(error).context(|| format!("link {link}"));
+                    return Err(error).context(|| format!("create symlink {link}"));
                 }
                 _ => {}
             }
@@ -163,10 +176,10 @@ impl Rootfs {
         Ok(())
     }
 
-    /// Shows a terminal at /dev/console.
+    /// Bind-mounts the PTY slave at /dev/console.
     pub fn console(&self, slave: BorrowedFd<'_>) -> Result<()> {
         if !self.is_mounted() {
-            // Nothing may be mounted here. The program still has the terminal on its descriptors.
+            // The container has no mount namespace of its own. The process still gets the terminal on stdio.
             return Ok(());
         }
         let words = || "mount the terminal to /dev/console".to_owned();
@@ -182,12 +195,13 @@ impl Rootfs {
     }
 }
 
-/// Whether the container's user namespace differs from the host's; it may be the runtime's.
+/// Returns whether the container runs in a non-initial user namespace, which may be inherited from the
+/// runtime.
 pub fn is_in_user_namespace(plan: &Plan) -> bool {
     plan.namespaces.has_user() || Privilege::current() != Privilege::Root
 }
 
-/// Whether the configuration mounts something at exactly this path.
+/// Returns whether the spec has a mount at exactly this path.
 fn is_mounted(plan: &Plan, path: &str) -> bool {
     plan.spec.mounts.iter().any(|mount| Path::new(&mount.destination) == Path::new(path))
 }

@@ -1,5 +1,4 @@
-//! What a container without pivot_root could still reach of the host: its proc and sysfs, which are under the
-//! new root.
+//! Hides the host's procfs and sysfs mounts, which remain in the mount namespace when pivot_root is not used.
 
 use std::{os::fd::AsFd, path::Path};
 
@@ -14,22 +13,22 @@ use crate::{
     plan::Plan,
 };
 
-/// Removes or covers every full proc and sysfs of the host. Otherwise the kernel would let a container mount
-/// them again without the masks, because a full one is visible.
+/// Unmounts or covers the host's full procfs and sysfs mounts. While one is fully visible, the kernel lets
+/// the container mount a new instance without the masked paths.
 pub fn cover(plan: &Plan) -> Result<()> {
     let words = || "read the mount table".to_owned();
     let flags = OFlags::RDONLY | OFlags::CLOEXEC;
     let file = rustix::fs::openat(&plan.proc, "self/mountinfo", flags, Mode::empty()).context(words)?;
     let table = std::io::read_to_string(std::fs::File::from(file)).context(words)?;
     let root = plan.spec.root.as_ref().map(|root| plan.bundle.join(&root.path)).unwrap_or_default();
-    // The deepest ones first, because covering a folder would hide those below it.
+    // Start with the deepest mounts, because covering a directory hides the mounts below it.
     for path in full_views(&table).rev().filter(|path| !Path::new(path).starts_with(&root)) {
         cover_one(&path)?;
     }
     Ok(())
 }
 
-/// Mount points of whole proc and sysfs file systems, in mount order.
+/// Returns the mount points of full procfs and sysfs mounts, in mount order.
 fn full_views(table: &str) -> impl DoubleEndedIterator<Item = String> {
     table.lines().filter_map(|line| {
         // proc_pid_mountinfo(5): ... (4) root (5) mount point ... - type source options
@@ -41,29 +40,29 @@ fn full_views(table: &str) -> impl DoubleEndedIterator<Item = String> {
     })
 }
 
-/// Spaces, tabs, line ends and backslashes are written as octal numbers.
+/// Decodes mountinfo's octal escapes for space, tab, newline and backslash.
 fn unescape(text: &str) -> String {
     text.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")
 }
 
 fn cover_one(path: &str) -> Result<()> {
-    let words = || format!("take the host's {path} away");
+    let words = || format!("hide the host's {path}");
     let root = Root::open("/").context(words)?;
     let place = match root.open_path(path, Links::Keep) {
-        // It lay below one that has gone.
+        // A parent mount has already been removed.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         other => other.context(words)?,
     };
     let slave = Attributes::propagation(Propagation::Slave);
     match mount::set_attributes(place.as_fd(), Depth::Recursive, slave) {
-        // It is no mount point any more.
+        // The path is no longer a mount point.
         Err(error) if error.kind() == std::io::ErrorKind::InvalidInput => return Ok(()),
         other => other.context(words)?,
     }
     match mount::unmount(Path::new(path)) {
         Ok(()) => Ok(()),
         Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EPERM)) => {
-            // In a user namespace it is locked. An empty file system over it hides it as well.
+            // The mount is locked in a user namespace, so cover it with an empty tmpfs instead.
             let place = root.open_path(path, Links::Keep).context(words)?;
             let empty = DetachedMount::new("tmpfs", Some("tmpfs"), &[], 0).context(words)?;
             empty.attach(place.as_fd()).context(words).map(drop)

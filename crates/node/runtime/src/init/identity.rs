@@ -1,4 +1,4 @@
-//! The last steps before the program: standard descriptors, working folder, user, capabilities, filter.
+//! Final process setup before execve(2): stdio, working directory, user, capabilities and seccomp.
 
 use std::{
     collections::HashMap,
@@ -29,18 +29,22 @@ use crate::{
     program,
 };
 
-/// A program that is ready to replace this process.
+/// A resolved executable with its arguments and environment, ready for execve(2).
 pub struct Program {
     path: CString,
     shown: String,
     args: ExecStrings,
     env: ExecStrings,
-    /// The same, for hooks that run as this program would.
+    /// The environment as `NAME=value` strings, for `startContainer` hooks.
     pub variables: Vec<String>,
 }
 
 impl Program {
-    /// Finds it in this process's root, which is the container's.
+    /// Resolves the executable and builds the environment. Call this after entering the container's root.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is missing or not executable, or if an argument or variable contains a NUL byte.
     pub fn prepare(process: &Process, inherited: InheritedFds) -> Result<Program> {
         let name = process.args.first().cloned().unwrap_or_default();
         let mut env = process.env.clone();
@@ -61,13 +65,13 @@ impl Program {
         })
     }
 
-    /// Replaces this process. Returns only if that fails, with the reason.
+    /// Executes the program. Returns only if execve(2) fails.
     pub fn exec(&self) -> Error {
         program::refused(&self.shown, &process::exec(&self.path, &self.args, &self.env))
     }
 }
 
-/// A program takes the first of two variables with the same name, but a user means the last.
+/// Deduplicates environment variables so that the last value wins. Programs would otherwise see the first.
 fn last_of_each(env: Vec<String>) -> Vec<String> {
     let mut places: HashMap<String, usize> = HashMap::with_capacity(env.len());
     let mut kept: Vec<String> = Vec::with_capacity(env.len());
@@ -84,7 +88,11 @@ fn last_of_each(env: Vec<String>) -> Vec<String> {
     kept
 }
 
-/// Joins the container's session keyring, so that none of the caller's keys can be read in it.
+/// Joins the container's session keyring, so that the container cannot read the caller's keys.
+///
+/// # Errors
+///
+/// Fails if `id` contains a NUL byte or keyctl(2) fails.
 pub fn take_keyring(id: &str, in_user_namespace: bool) -> Result<()> {
     let words = || format!("join session keyring _ses.{id}");
     let name = CString::new(format!("_ses.{id}")).map_err(io::Error::from).context(words)?;
@@ -97,20 +105,25 @@ fn home(uid: u32) -> String {
     identity.map_or_else(|| "/".to_owned(), |identity| identity.home)
 }
 
-/// What to do if the working folder does not exist.
+/// Behavior when the working directory does not exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IfCwdMissing {
-    /// It is made, as runc does for the first process.
+    /// Create it, as runc does for the init process.
     Make,
-    /// It is an error: a typing mistake in `exec` must not leave folders in the container.
+    /// Fail, so that a typo in `exec` does not leave directories in the container.
     Refuse,
 }
 
-/// Enters the working folder.
+/// Changes to the working directory.
+///
+/// # Errors
+///
+/// Fails if the directory cannot be opened or created, or lies outside the container's root.
 pub fn enter_working_dir(cwd: &str, missing: IfCwdMissing) -> Result<()> {
     let words = || format!("chdir to cwd {cwd:?}");
     let root = Root::open("/").context(words)?;
-    // Does not follow links of /proc that lead out of the root through an open descriptor (CVE-2024-21626).
+    // Does not follow /proc magic links, which could escape the root through an open file descriptor
+    // (CVE-2024-21626).
     let dir = match root.open_path(cwd, gantry_linux::root::Links::Follow) {
         Err(error) if error.kind() == io::ErrorKind::NotFound && missing == IfCwdMissing::Make => {
             root.mkdir_all(cwd, 0o755).context(words)?
@@ -128,29 +141,37 @@ pub fn enter_working_dir(cwd: &str, missing: IfCwdMissing) -> Result<()> {
     Ok(())
 }
 
-/// Puts descriptors on 0, 1 and 2.
+/// Installs the given file descriptors as stdin, stdout and stderr.
+///
+/// # Errors
+///
+/// Fails if a file descriptor cannot be duplicated.
 pub fn place_stdio(stdio: [BorrowedFd<'_>; 3]) -> Result<()> {
     for (number, fd) in (0..).zip(stdio) {
-        process::place_fd(fd, number).context(|| format!("place descriptor {number}"))?;
+        process::place_fd(fd, number).context(|| format!("set up file descriptor {number}"))?;
     }
     Ok(())
 }
 
-/// Lets the user open /dev/stdout and the like again.
+/// Changes the owner of the standard streams so that the user can reopen paths such as /dev/stdout.
 fn own_stdio(user: &User) {
     let stdio = [rustix::stdio::stdin(), rustix::stdio::stdout(), rustix::stdio::stderr()];
     for fd in stdio {
         let Ok(stat) = rustix::fs::fstat(fd) else { continue };
-        // The null device belongs to everybody. Sockets and read-only file systems refuse this, which is no
-        // reason to stop.
+        // Skip /dev/null, which is world-accessible. Errors from sockets and read-only file systems are
+        // harmless.
         if stat.st_rdev != rustix::fs::makedev(1, 3) && stat.st_uid != user.uid {
             let _ = rustix::fs::fchown(fd, Some(Uid::from_raw(user.uid)), None);
         }
     }
 }
 
-/// Becomes the user with these capabilities under this filter. Only the exec follows. The channel leads to
-/// the process that passes the filter's listener to its agent.
+/// Switches to the container's user, sets capabilities and installs the seccomp filter, as the last step
+/// before execve(2). A seccomp listener is sent over `channel` to be forwarded to the agent.
+///
+/// # Errors
+///
+/// Fails if the kernel rejects the IDs, capabilities or filter, or if the listener cannot be sent.
 pub fn become_user(
     process: &Process,
     sets: &CapabilitySets,
@@ -158,16 +179,15 @@ pub fn become_user(
     channel: &Channel,
 ) -> Result<()> {
     own_stdio(&process.user);
-    capability::limit_bounding(sets.bounding)
-        .context(|| "limit the bounding set of capabilities".to_owned())?;
+    capability::limit_bounding(sets.bounding).context(|| "set the capability bounding set".to_owned())?;
     capability::keep_through_setuid(true).context(|| "keep capabilities".to_owned())?;
     change_ids(&process.user)?;
     capability::keep_through_setuid(false).context(|| "keep capabilities".to_owned())?;
     rustix::process::umask(Mode::from_raw_mode(process.user.umask.unwrap_or(0o022)));
 
-    // Without no_new_privs, only CAP_SYS_ADMIN may load a filter. It is dropped right afterwards, so the
-    // filter must allow the remaining calls (capset, prctl, execve), as with every runtime. With
-    // no_new_privs, the filter comes last.
+    // Without no_new_privs, loading a filter requires CAP_SYS_ADMIN, so it happens before that capability is
+    // dropped. As with other runtimes, the filter must then allow capset, prctl and execve. With
+    // no_new_privs, the filter is loaded last.
     let early = filter.filter(|_| !process.no_new_privileges);
     if let Some(filter) = early {
         let admin: CapSet = [Capability::SYS_ADMIN].into_iter().collect();
@@ -177,8 +197,8 @@ pub fn become_user(
     }
     capability::set(sets.effective, sets.permitted, sets.inheritable)
         .context(|| format!("set capabilities {:?}", sets.permitted))?;
-    // The kernel raises only capabilities that are permitted and inheritable. Others are left out, as runc
-    // and crun do, whose default configuration asks for some.
+    // Ambient capabilities must be both permitted and inheritable. Skip the rest, like runc and crun, whose
+    // default specs request such capabilities.
     let ambient = sets.ambient.intersection(sets.permitted).intersection(sets.inheritable);
     capability::set_ambient(ambient).context(|| format!("set ambient capabilities {ambient:?}"))?;
     if process.no_new_privileges {
@@ -193,10 +213,10 @@ pub fn become_user(
 fn load(filter: &Filter, channel: &Channel) -> Result<()> {
     let listener = filter.program.load(filter.flags).context(|| "load the seccomp filter".to_owned())?;
     match listener {
-        // There is no answer. A call that the agent decides waits for it anyway.
-        Some(listener) => channel
-            .report(&FromInit::Listener(listener))
-            .context(|| "hand the seccomp listener over".to_owned()),
+        // No acknowledgment is needed, because intercepted system calls block until the agent responds.
+        Some(listener) => {
+            channel.report(&FromInit::Listener(listener)).context(|| "send the seccomp listener".to_owned())
+        }
         None => Ok(()),
     }
 }
@@ -204,16 +224,21 @@ fn load(filter: &Filter, channel: &Channel) -> Result<()> {
 fn change_ids(user: &User) -> Result<()> {
     let groups: Vec<Gid> = user.additional_gids.iter().map(|gid| Gid::from_raw(*gid)).collect();
     match thread::set_thread_groups(&groups) {
-        // A user namespace may forbid this. That does no harm, because the process has no other groups.
+        // A user namespace may deny setgroups(2), which is harmless when no supplementary groups were
+        // requested.
         Err(rustix::io::Errno::PERM) if user.additional_gids.iter().all(|gid| *gid == user.gid) => {}
         other => other.context(|| format!("set groups {:?}", user.additional_gids))?,
     }
     let (uid, gid) = (Uid::from_raw(user.uid), Gid::from_raw(user.gid));
-    thread::set_thread_res_gid(gid, gid, gid).context(|| format!("become group {}", user.gid))?;
-    thread::set_thread_res_uid(uid, uid, uid).context(|| format!("become user {}", user.uid))
+    thread::set_thread_res_gid(gid, gid, gid).context(|| format!("switch to GID {}", user.gid))?;
+    thread::set_thread_res_uid(uid, uid, uid).context(|| format!("switch to UID {}", user.uid))
 }
 
-/// Labels the next exec for AppArmor and SELinux, through the host's verified /proc.
+/// Sets the AppArmor profile and SELinux label for the next execve(2), through the host's verified /proc.
+///
+/// # Errors
+///
+/// Fails if the security module is unavailable or rejects the profile or label.
 pub fn label(process: &Process, proc: BorrowedFd<'_>) -> Result<()> {
     let set = |value: &Option<String>| value.clone().filter(|value| !value.is_empty());
     if let Some(profile) = set(&process.apparmor_profile) {
@@ -232,17 +257,24 @@ fn write_attribute(proc: BorrowedFd<'_>, path: &str, value: &str) -> Result<()> 
     rustix::io::write(&file, value.as_bytes()).context(words).map(drop)
 }
 
-/// Closes everything except the standard descriptors, the preserved ones and the channel to the runtime,
-/// which closes at the exec.
+/// Closes all file descriptors except stdio, the preserved ones and `channel`, which is close-on-exec.
 ///
-/// The exec alone is not enough. An image's program may be a link through `/proc/self/fd`, or may name an
-/// interpreter there. It would be found through any descriptor that is still open, such as the host's /proc
-/// (as with CVE-2024-21626).
+/// `O_CLOEXEC` alone is not enough. The image's executable or its interpreter could point into
+/// `/proc/self/fd` and be resolved through any file descriptor that is still open, such as the host's /proc
+/// (compare CVE-2024-21626).
+///
+/// # Errors
+///
+/// Fails if the kernel rejects the request to close them.
 pub fn close_others(preserved: i32, channel: BorrowedFd<'_>) -> Result<()> {
-    process::close_from(3 + preserved.max(0), channel).context(|| "close descriptors".to_owned())
+    process::close_from(3 + preserved.max(0), channel).context(|| "close file descriptors".to_owned())
 }
 
-/// A controlling terminal on all three standard descriptors.
+/// Makes `slave` the controlling terminal and connects stdio to it.
+///
+/// # Errors
+///
+/// Fails if the terminal cannot be resized, made the controlling terminal or duplicated.
 pub fn use_terminal(slave: impl AsFd, size: Option<(u16, u16)>, gid_and_uid: Option<u32>) -> Result<()> {
     let slave = slave.as_fd();
     if let Some((rows, columns)) = size {
@@ -250,9 +282,9 @@ pub fn use_terminal(slave: impl AsFd, size: Option<(u16, u16)>, gid_and_uid: Opt
             .context(|| "set the terminal's size".to_owned())?;
     }
     if let Some(uid) = gid_and_uid.filter(|uid| *uid != 0) {
-        // As with the descriptors above, a refusal does no harm.
+        // As in `own_stdio`, failure is harmless.
         let _ = rustix::fs::fchown(slave, Some(Uid::from_raw(uid)), None);
     }
-    gantry_linux::terminal::make_controlling(slave).context(|| "make the terminal controlling".to_owned())?;
+    gantry_linux::terminal::make_controlling(slave).context(|| "set the controlling terminal".to_owned())?;
     place_stdio([slave, slave, slave])
 }

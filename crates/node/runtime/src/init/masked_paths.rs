@@ -1,4 +1,4 @@
-//! Paths that a container may not see, or may only read.
+//! Applies `linux.maskedPaths` and `linux.readonlyPaths`.
 
 use std::{
     os::fd::{AsFd, OwnedFd},
@@ -18,7 +18,7 @@ use crate::{
 };
 
 impl Rootfs {
-    /// Masks paths: files show /dev/null, and folders show an empty read-only one.
+    /// Masks files with /dev/null and directories with an empty read-only tmpfs.
     pub fn mask(&self, paths: &[String]) -> Result<()> {
         let mut empty: Option<OwnedFd> = None;
         for path in paths {
@@ -28,8 +28,8 @@ impl Rootfs {
             let tree = if !FileType::from_raw_mode(mode).is_dir() {
                 null::cloned(&self.null)?
             } else if let Some(empty) = &empty {
-                // All masked folders share one empty file system.
-                DetachedMount::bind_fd(empty.as_fd(), Depth::This, Path::new("an empty folder"))
+                // All masked directories share one empty tmpfs.
+                DetachedMount::bind_fd(empty.as_fd(), Depth::This, Path::new("an empty directory"))
                     .context(words)?
             } else {
                 let parameters = [Parameter::Value("size", "0"), Parameter::Value("nr_inodes", "1")];
@@ -44,7 +44,7 @@ impl Rootfs {
         Ok(())
     }
 
-    /// Makes paths read-only, with everything below.
+    /// Makes paths recursively read-only.
     pub fn make_read_only(&self, paths: &[String]) -> Result<()> {
         for path in paths {
             let words = || format!("make {path} read-only");
@@ -60,7 +60,7 @@ impl Rootfs {
     fn existing(&self, path: &str) -> std::result::Result<Option<OwnedFd>, RootError> {
         match self.root.open_path(path, Links::Follow) {
             Ok(place) => Ok(Some(place)),
-            // A path that this kernel does not have need not be masked.
+            // Not every kernel provides every path.
             Err(error)
                 if matches!(
                     error.kind(),

@@ -1,7 +1,7 @@
-//! The file system that a container sees: its root, mounts, devices, masked and read-only paths.
+//! Sets up the container's file system: rootfs, mounts, devices, and masked and read-only paths.
 //!
-//! Every path inside the root is opened with openat2 beneath the root's descriptor. After that only the
-//! descriptor is used.
+//! Every path in the rootfs is resolved with openat2(2) relative to the root's file descriptor. Later
+//! operations use the resulting file descriptor, never the path.
 
 use std::{
     os::fd::{AsFd, OwnedFd},
@@ -23,19 +23,19 @@ use crate::{
     plan::{Plan, PlannedMount, RootSource, mount_overlay},
 };
 
-/// The root of a container that is being made.
+/// A container's root file system during setup.
 pub struct Rootfs {
-    /// Resolves paths in it.
+    /// Handle for resolving paths safely inside the rootfs.
     pub root: Root,
     mount: Option<OwnedFd>,
-    /// Mounts that become read-only at the end, because the mount points of later ones are made in them.
+    /// Mounts to make read-only last, because later mount points are created inside them.
     late: Vec<OwnedFd>,
-    /// The host's /dev/null, verified, which masked files show (CVE-2025-31133).
+    /// Verified handle to the host's /dev/null, used to mask files (CVE-2025-31133).
     pub(super) null: OwnedFd,
 }
 
 impl Rootfs {
-    /// Attaches the root file system somewhere in this mount namespace.
+    /// Attaches the root file system to the current mount namespace.
     pub fn attach(plan: &mut Plan) -> Result<Rootfs> {
         let path = plan.spec.root.as_ref().map(|root| plan.bundle.join(&root.path)).unwrap_or_default();
         let tree = match std::mem::replace(&mut plan.root, RootSource::Later(PathBuf::new())) {
@@ -47,21 +47,21 @@ impl Rootfs {
         };
         let propagation = root_propagation(plan)?;
         propagate_host_mounts(propagation)?;
-        // Mounts of the host below the root reach the container only if the configuration asks for it.
+        // Host mounts under the rootfs propagate into the container only if the spec requests it.
         let own = match propagation {
             Some((Propagation::Slave, _)) => Propagation::Slave,
             _ => Propagation::Private,
         };
         tree.set(Depth::Recursive, Attributes::propagation(own))
-            .context(|| "cut the root file system off".to_owned())?;
-        // createContainer hooks expect it at its place in the bundle. If that folder does not exist, the
-        // host's root serves as well: until pivot_root, the mount is visible only through the descriptor.
+            .context(|| "set mount propagation on the root file system".to_owned())?;
+        // createContainer hooks expect the rootfs at its bundle path. If that directory does not exist, `/`
+        // works too, because until pivot_root the mount is reachable only through its file descriptor.
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let place = rustix::fs::open(&path, flags, Mode::empty())
             .or_else(|_| rustix::fs::open("/", flags, Mode::empty()))
-            .context(|| "open a place for the root file system".to_owned())?;
+            .context(|| "open the mount point for the root file system".to_owned())?;
         let mount = tree.attach(place.as_fd()).context(|| "attach the root file system".to_owned())?;
-        let handle = mount.try_clone().context(|| "duplicate the root's descriptor".to_owned())?;
+        let handle = mount.try_clone().context(|| "duplicate the rootfs file descriptor".to_owned())?;
         Ok(Rootfs {
             root: Root::from_fd(handle, "the container's root"),
             mount: Some(mount),
@@ -70,7 +70,8 @@ impl Rootfs {
         })
     }
 
-    /// The folder itself, because nothing may be mounted if the host's mount namespace is shared.
+    /// Uses the directory directly, for containers that share the host's mount namespace and must not mount
+    /// anything.
     fn without_mount(dir: OwnedFd) -> Result<Rootfs> {
         Ok(Rootfs {
             root: Root::from_fd(dir, "the container's root"),
@@ -80,12 +81,12 @@ impl Rootfs {
         })
     }
 
-    /// Whether the container has mounts of its own.
+    /// Returns whether the container has its own mounts.
     pub fn is_mounted(&self) -> bool {
         self.mount.is_some()
     }
 
-    /// Makes all mounts, in order.
+    /// Creates the planned mounts in order.
     pub fn mount_all(&mut self, plan: &mut Plan, cgroups: &mut cgroups::CgroupJoiner<'_>) -> Result<()> {
         for mut mount in std::mem::take(&mut plan.mounts) {
             let words = format!("mount {} to {}", mount_name(&mount), mount.destination);
@@ -114,13 +115,13 @@ impl Rootfs {
         }
     }
 
-    /// Clones the source of a bind mount that the runtime has left to this process. A source inside the root
-    /// may come from an earlier mount, and the image controls its path, so it is resolved beneath the root.
+    /// Opens a bind mount source that the runtime deferred to init. A source inside the rootfs may depend on
+    /// an earlier mount and is controlled by the image, so it is resolved within the root.
     fn open(&self, mount: &mut PlannedMount) -> Result<()> {
         let (Kind::Bind(depth), Some(inside), None) = (mount.options.kind, &mount.inside, &mount.tree) else {
             return mount.open();
         };
-        let words = || "open its source".to_owned();
+        let words = || "open the source".to_owned();
         let source = self.root.open_path(inside, Links::Follow).context(words)?;
         let tree = DetachedMount::bind_fd(source.as_fd(), depth, &mount.path).context(words)?;
         let mode = rustix::fs::fstat(&tree).context(words)?.st_mode;
@@ -128,8 +129,8 @@ impl Rootfs {
         Ok(())
     }
 
-    /// The permission bits of the folder that a tmpfs covers, unless its options specify others. So a folder
-    /// that an image protects stays protected.
+    /// Returns the octal mode of the directory that a tmpfs covers, unless `mode=` is set. Inheriting the
+    /// mode preserves the image's permissions.
     fn covered_mode(&self, mount: &PlannedMount) -> Option<String> {
         if mount.kind != "tmpfs" || mount.options.parameters.iter().any(|word| word.starts_with("mode=")) {
             return None;
@@ -139,10 +140,10 @@ impl Rootfs {
         is_dir.then(|| format!("{:o}", covered.st_mode & 0o7777))
     }
 
-    /// A new instance of a file system.
+    /// Mounts a new file system instance.
     fn mount_new(&mut self, mount: &PlannedMount, plan: &Plan) -> Result<()> {
         let mut options = mount.options.clone();
-        let words = || "make it".to_owned();
+        let words = || "create the file system".to_owned();
         let source = Some(mount.source.as_str()).filter(|source| !source.is_empty());
         let mode = self.covered_mode(mount);
         let mut parameters = parameters(mount, plan.mount_label.as_deref());
@@ -176,9 +177,9 @@ impl Rootfs {
         Ok(())
     }
 
-    /// The replacement for a file system that a user namespace may not mount, because it belongs to one of
-    /// the host's namespaces: the host's own instance, with the same attributes. For any other namespace, it
-    /// would show the wrong content.
+    /// Returns a bind mount of the host's sysfs, procfs or mqueue, as a fallback when a user namespace may
+    /// not mount a new instance. Returns `None` if the container has a separate PID or IPC namespace for
+    /// which the host's contents would be wrong.
     fn host_view(&self, mount: &PlannedMount, plan: &Plan) -> Option<DetachedMount> {
         let (path, about) = match mount.kind.as_str() {
             "sysfs" => ("/sys", Namespaces::EMPTY),
@@ -186,8 +187,8 @@ impl Rootfs {
             "mqueue" => ("/dev/mqueue", Namespaces::IPC),
             _ => return None,
         };
-        // A sysfs without the devices of the network namespace is still useful, and runc's configurations
-        // have it.
+        // sysfs is exempt: it is useful even without the container's network devices, and runc's specs
+        // include it.
         if !about.is_empty() && plan.namespaces.separate.contains(about) {
             return None;
         }
@@ -197,18 +198,18 @@ impl Rootfs {
         Some(tree)
     }
 
-    /// A second view of a tree.
+    /// Applies a bind mount's options and attaches it.
     fn bind(&self, mount: &mut PlannedMount) -> Result<()> {
         let options = &mount.options;
-        let words = || "change its attributes".to_owned();
+        let words = || "set mount attributes".to_owned();
         let Some((tree, dir)) = mount.tree.take() else { return Ok(()) };
         tree.set(Depth::This, options.own).context(words)?;
         tree.set(Depth::Recursive, options.recursive).context(words)?;
         let (propagation, depth) = options.propagation.unwrap_or((Propagation::Private, Depth::Recursive));
         let below = match (propagation, depth) {
             (_, Depth::Recursive) => None,
-            // A mount that was private once no longer knows its peers. So the mounts below stay as on the
-            // host, as with runc.
+            // Making a mount private permanently removes it from its peer group, so leave the submounts
+            // unchanged, as runc does.
             (Propagation::Shared, _) => None,
             (Propagation::Slave, _) => Some(Propagation::Slave),
             _ => Some(Propagation::Private),
@@ -224,9 +225,9 @@ impl Rootfs {
         self.attach_at(&mount.destination, tree, kind).map(drop)
     }
 
-    /// Changes what is mounted already.
+    /// Changes the options of an existing mount.
     fn remount(&self, mount: &PlannedMount) -> Result<()> {
-        let words = || "change its attributes".to_owned();
+        let words = || "set mount attributes".to_owned();
         let place = self.root.open_path(&mount.destination, Links::Follow).context(words)?;
         self.check_reached(&mount.destination, &place)?;
         let parameters = parameters(mount, None);
@@ -246,20 +247,20 @@ impl Rootfs {
         Ok(())
     }
 
-    /// Attaches a mount at a path inside the root. Makes the mount point if it does not exist.
+    /// Attaches a mount at a path inside the rootfs, creating the mount point if necessary.
     pub fn attach_at(&self, destination: &str, tree: DetachedMount, kind: MountPointKind) -> Result<OwnedFd> {
         let place = self.open_mount_point(destination, kind)?;
         self.check_reached(destination, &place)?;
         tree.attach(place.as_fd()).context(|| "attach".to_owned())
     }
 
-    /// Refuses a mount point in the container's /proc that was reached by a link of the image or by `..`
-    /// (CVE-2019-16884). [`check_proc`] has only checked the text.
+    /// Rejects a mount point that resolves into the container's /proc through a symlink or `..`
+    /// (CVE-2019-16884). [`check_proc`] checks the path only lexically.
     fn check_reached(&self, destination: &str, place: &OwnedFd) -> Result<()> {
         let path = Path::new(destination);
         let judged = path.starts_with("/proc") && !path.components().any(|part| part == Component::ParentDir);
         let Some(proc) = self.root.stat("/proc", Links::Keep).ok().filter(|_| !judged) else { return Ok(()) };
-        let words = || format!("examine {destination}");
+        let words = || format!("stat {destination}");
         let device = rustix::fs::fstat(place).context(words)?.st_dev;
         let kind = rustix::fs::fstatfs(place).context(words)?.f_type;
         if kind == rustix::fs::PROC_SUPER_MAGIC && device == proc.st_dev {
@@ -268,10 +269,9 @@ impl Rootfs {
         Ok(())
     }
 
-    /// Opens the mount point. Makes it if it does not exist.
+    /// Opens the mount point, creating it if necessary.
     fn open_mount_point(&self, destination: &str, kind: MountPointKind) -> Result<OwnedFd> {
-        // The safety of other paths depends on /proc and /sys, so they are never reached by a link of the
-        // image.
+        // Never follow image symlinks at /proc or /sys, because the safety of other paths depends on them.
         let place = match system_dir(destination) {
             Some(dir) => self.open_system_dir(dir)?,
             None => {
@@ -279,18 +279,19 @@ impl Rootfs {
                 self.root.open_or_create(destination, missing).context(|| format!("open {destination}"))?
             }
         };
-        let mode = rustix::fs::fstat(&place).context(|| format!("examine {destination}"))?.st_mode;
+        let mode = rustix::fs::fstat(&place).context(|| format!("stat {destination}"))?.st_mode;
         let problem = match (FileType::from_raw_mode(mode).is_dir(), kind) {
-            // The second half is runc's text, which other programs search for.
+            // Other programs match runc's wording, "must be mounted on ordinary directory" and "not a
+            // directory".
             (false, MountPointKind::Dir) => {
-                "is not a folder: this file system must be mounted on ordinary directory, but it is not a directory"
+                "is not a directory: this file system must be mounted on ordinary directory"
             }
-            (true, MountPointKind::File) => "is a folder, and what is mounted there is not: is a directory",
+            (true, MountPointKind::File) => "is a directory, but the mount source is a file",
             _ => return Ok(place),
         };
         Err(Error::Config {
             field: "mounts".into(),
-            problem: format!("{destination} of the image {problem}"),
+            problem: format!("{destination} in the image {problem}"),
         })
     }
 
@@ -303,7 +304,8 @@ impl Rootfs {
         }
     }
 
-    /// Makes the root this process's root.
+    /// Switches this process's root to the rootfs and applies the deferred read-only and propagation
+    /// settings.
     pub fn enter(self, plan: &Plan) -> Result<()> {
         let words = || "enter the root file system".to_owned();
         for mount in &self.late {
@@ -331,9 +333,10 @@ impl Rootfs {
     }
 }
 
-/// The kernel's answer does not say that the host's own root is the reason.
+/// Adds a `--no-pivot` hint if the host's root is an initramfs, since the kernel's error does not reveal that
+/// cause.
 fn pivot_context(words: String) -> String {
-    // RAMFS_MAGIC of linux/magic.h. An initial ramfs may be a tmpfs.
+    // RAMFS_MAGIC from linux/magic.h. An initramfs can also be a tmpfs.
     const RAMFS: i64 = 0x8584_58f6;
     const TMPFS: i64 = 0x0102_1994;
     match rustix::fs::statfs("/") {
@@ -344,7 +347,7 @@ fn pivot_context(words: String) -> String {
     }
 }
 
-/// Puts words in front of an error, and keeps its exit code.
+/// Prefixes an error with context, preserving its exit code.
 pub(super) fn error_in(words: &str, error: Error) -> Error {
     match error {
         Error::Config { .. } => error,
@@ -360,7 +363,7 @@ fn mount_name(mount: &PlannedMount) -> &str {
 }
 
 fn parameters<'a>(mount: &'a PlannedMount, label: Option<&'a str>) -> Vec<Parameter<'a>> {
-    // Files of these types get their labels from the policy (selinux(8)), as in runc.
+    // The SELinux policy labels these file systems (selinux(8)), so skip them, as runc does.
     let label = label.filter(|_| !matches!(mount.kind.as_str(), "proc" | "sysfs" | "mqueue"));
     mount.options.for_file_system().chain(label.map(|label| Parameter::Value("context", label))).collect()
 }
@@ -370,17 +373,17 @@ fn is_denied(error: &MountError) -> bool {
     source.raw_os_error() == Some(libc::EPERM)
 }
 
-/// Whether a missing mount point is made as a folder.
+/// The type of file to create for a missing mount point.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum MountPointKind {
-    /// Yes.
+    /// A directory.
     Dir,
-    /// No, as an empty file.
+    /// An empty regular file.
     File,
 }
 
-/// Paths below /proc that may be mounted over (those that lxcfs provides). Others could hide files on which
-/// security depends.
+/// Paths under /proc that may be mounted over, such as those provided by lxcfs. Other mounts could hide
+/// security-critical files.
 const PROC_ALLOWED: [&str; 10] = [
     "cpuinfo",
     "diskstats",
@@ -413,7 +416,7 @@ fn inside_proc(destination: &str) -> Error {
     }
 }
 
-/// Which of the two folders a destination means, however it is spelt (CVE-2023-27561).
+/// Returns `/proc` or `/sys` if `destination` normalizes to either (CVE-2023-27561).
 fn system_dir(destination: &str) -> Option<&'static str> {
     let mut parts: Vec<&str> = Vec::new();
     for part in destination.split('/') {
@@ -438,9 +441,10 @@ fn is_proc_itself(destination: &str) -> bool {
     destination.trim_end_matches('/') == "/proc"
 }
 
-/// Only a proc file system may be at /proc, because limits and labels are written there.
+/// Checks that the mount for /proc is procfs, because limits and security labels are written there.
 fn check_is_proc(tree: &DetachedMount) -> Result<()> {
-    let kind = rustix::fs::fstatfs(tree).context(|| "examine what goes to /proc".to_owned())?.f_type;
+    let kind =
+        rustix::fs::fstatfs(tree).context(|| "check the file system type for /proc".to_owned())?.f_type;
     if kind == rustix::fs::PROC_SUPER_MAGIC {
         return Ok(());
     }
@@ -453,11 +457,11 @@ fn root_propagation(plan: &Plan) -> Result<Option<(Propagation, Depth)>> {
     let options = crate::mount_options::parse(&[word.to_owned()], false);
     options.propagation.map(Some).ok_or_else(|| Error::Config {
         field: "linux.rootfsPropagation".into(),
-        problem: format!("unknown word {word:?}"),
+        problem: format!("unknown propagation mode {word:?}"),
     })
 }
 
-/// Keeps the container's mounts from spreading to the host.
+/// Prevents the container's mounts from propagating to the host.
 fn propagate_host_mounts(root: Option<(Propagation, Depth)>) -> Result<()> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let host = rustix::fs::open("/", flags, Mode::empty()).context(|| "open /".to_owned())?;
@@ -467,5 +471,5 @@ fn propagate_host_mounts(root: Option<(Propagation, Depth)>) -> Result<()> {
         _ => Propagation::Slave,
     };
     mount::set_attributes(host.as_fd(), Depth::Recursive, Attributes::propagation(propagation))
-        .context(|| "cut the host's mounts off".to_owned())
+        .context(|| "isolate the container's mounts from the host".to_owned())
 }

@@ -1,4 +1,4 @@
-//! Attached clients: what they have sent, what is queued for them, and when a client is given up.
+//! Attach clients: input framing, output buffering and disconnection of slow clients.
 
 use std::{
     io,
@@ -11,28 +11,28 @@ use rustix::io::Errno;
 
 use super::frame::{self, CLIENT_BUFFER, Frame, FrameKind, MAX_PAYLOAD, SLOW_CLIENT_SECONDS, Subscription};
 
-/// Number of a client for its whole life.
+/// Identifies a client for the lifetime of its connection.
 pub type ClientId = u64;
 
-/// One client.
+/// A connection to the attach socket.
 #[derive(Debug)]
 pub struct Client {
-    /// Its number.
+    /// ID that is unique within this monitor.
     pub id: ClientId,
     socket: OwnedFd,
     received: Vec<u8>,
-    /// Bytes to send; `sent` of them are gone.
+    /// Output buffer. The first `sent` bytes have already been sent.
     waiting: Vec<u8>,
     sent: usize,
     wanted: Option<Subscription>,
     full_since: Option<Instant>,
-    /// It sends nothing any more.
+    /// Whether the client has closed its write side.
     pub ended: bool,
-    /// It is to be forgotten.
+    /// Whether the client is disconnected and awaiting removal.
     pub gone: bool,
 }
 
-/// Capacity that an empty buffer may keep.
+/// Maximum capacity, in bytes, that an empty buffer retains.
 const MAX_IDLE_CAPACITY: usize = 16 * 1024;
 
 impl Client {
@@ -54,27 +54,27 @@ impl Client {
         self.waiting.len() - self.sent
     }
 
-    /// Whether something waits to be sent.
+    /// Returns whether the client has unsent output.
     pub fn has_waiting(&self) -> bool {
         self.unsent() > 0
     }
 
-    /// Whether output must wait for it.
+    /// Returns whether the output buffer is over its limit.
     fn is_full(&self) -> bool {
         !self.gone && self.unsent() > CLIENT_BUFFER
     }
 
-    /// Whether the output waits for this client without a limit.
+    /// Returns whether this client may block the container's output indefinitely.
     fn is_own(&self) -> bool {
         self.wanted.is_some_and(|wanted| wanted.has(Subscription::BLOCKING))
     }
 
-    /// Its socket.
+    /// Returns the client's socket.
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
 
-    /// Reads the new data, and removes the whole frames from it.
+    /// Reads available data and returns the complete frames.
     pub fn receive(&mut self) -> Vec<Frame> {
         let mut frames = Vec::new();
         let mut buffer = [0_u8; 4096];
@@ -90,14 +90,14 @@ impl Client {
                 match frame::take_frame(&mut self.received) {
                     Ok(Some(frame)) => frames.push(frame),
                     Ok(None) => break,
-                    // This is not our protocol, so the rest cannot be understood either.
+                    // The stream cannot be resynchronized after an invalid frame.
                     Err(_) => {
                         self.gone = true;
                         break;
                     }
                 }
             }
-            // One client must not fill the memory with input that the container does not read yet.
+            // Bound the memory used by input that the container has not read yet.
             if frames.iter().map(|frame| frame.payload.len()).sum::<usize>() >= MAX_PAYLOAD {
                 break;
             }
@@ -108,22 +108,22 @@ impl Client {
         frames
     }
 
-    /// A client that wants nothing and sends nothing more is done.
+    /// Marks the client for removal if it has closed its write side without subscribing.
     pub fn leave_if_idle(&mut self) {
         self.gone |= self.ended && self.wanted.is_none();
     }
 
-    /// It has hung up altogether.
+    /// Marks the client for removal after a hangup.
     pub fn hang_up(&mut self) {
         self.gone = true;
     }
 
-    /// Sets what it wants.
+    /// Sets the client's subscription.
     pub fn subscribe(&mut self, wanted: Subscription) {
         self.wanted = Some(wanted);
     }
 
-    /// Sends what waits, as far as it goes.
+    /// Sends as much buffered output as possible without blocking.
     pub fn flush(&mut self) {
         while self.has_waiting() && !self.gone {
             let flags = rustix::net::SendFlags::NOSIGNAL | rustix::net::SendFlags::DONTWAIT;
@@ -159,7 +159,7 @@ impl Client {
     }
 }
 
-/// All clients.
+/// The set of attached clients.
 #[derive(Debug, Default)]
 pub struct Clients {
     list: Vec<Client>,
@@ -167,7 +167,7 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// Accepts all clients that wait at the listening socket.
+    /// Accepts all pending connections.
     pub fn accept(&mut self, listener: BorrowedFd<'_>) {
         use rustix::net::{SocketFlags, accept_with};
         loop {
@@ -177,23 +177,24 @@ impl Clients {
                     self.list.push(Client::new(self.last, socket));
                 }
                 Err(Errno::INTR | Errno::CONNABORTED) => {}
-                // There are no more clients, or no free descriptors. In that case they wait.
+                // Either the backlog is empty or file descriptors are exhausted, in which case connections
+                // stay queued.
                 Err(_) => return,
             }
         }
     }
 
-    /// The clients.
+    /// Iterates over the clients.
     pub fn iter(&self) -> std::slice::Iter<'_, Client> {
         self.list.iter()
     }
 
-    /// The clients, to be changed.
+    /// Iterates mutably over the clients.
     pub fn iter_mut(&mut self) -> std::slice::IterMut<'_, Client> {
         self.list.iter_mut()
     }
 
-    /// Sends a frame to all who want it.
+    /// Sends a frame to every client subscribed to its kind.
     pub fn broadcast(&mut self, kind: FrameKind, payload: &[u8]) {
         let needed = match kind {
             FrameKind::Stdout => Subscription::STDOUT,
@@ -207,12 +208,13 @@ impl Clients {
         }
     }
 
-    /// Whether reading from the container must wait for a client.
+    /// Returns whether reading the container's output must pause because a client's buffer is full.
     pub fn hold_output(&self) -> bool {
         self.list.iter().any(Client::is_full)
     }
 
-    /// Gives up foreign clients whose buffer has been full for too long. Returns when the next one is due.
+    /// Disconnects non-blocking clients whose buffers have been full for too long. Returns the time until the
+    /// next such deadline.
     pub fn give_up_slow(&mut self, now: Instant) -> Option<Duration> {
         let timeout = Duration::from_secs(SLOW_CLIENT_SECONDS);
         let mut next: Option<Duration> = None;
@@ -229,7 +231,7 @@ impl Clients {
         next
     }
 
-    /// Forgets clients that are gone, and returns their numbers.
+    /// Removes disconnected clients and returns their IDs.
     pub fn forget_gone(&mut self) -> Vec<ClientId> {
         let gone = self.list.iter().filter(|client| client.gone).map(|client| client.id).collect();
         let held_much =
@@ -247,8 +249,8 @@ impl Clients {
         Some(self.list.remove(index).socket)
     }
 
-    /// Sends everything that is queued. The container no longer waits, so each client may take its time. A
-    /// client that hangs up is not waited for.
+    /// Blocks until every client has received its buffered output or hung up. There is no timeout, because
+    /// the container has already exited.
     pub fn flush_all(&mut self) -> io::Result<()> {
         use rustix::event::{PollFd, PollFlags, poll};
         loop {
@@ -323,7 +325,7 @@ mod tests {
         }
         assert_eq!(clients.give_up_slow(Instant::now() + Duration::from_secs(1_000_000)), None);
         assert!(clients.hold_output() && clients.forget_gone().is_empty());
-        // Unless it hangs up.
+        // Hanging up unblocks the output.
         drop(theirs);
         clients.list[0].flush();
         assert!(!clients.hold_output());

@@ -1,4 +1,4 @@
-//! `monitor.json`: the engine's instructions for a monitor.
+//! `monitor.json`: the configuration that the engine writes for a monitor.
 
 use std::path::PathBuf;
 
@@ -6,16 +6,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::plan::Overlay;
 
-/// The whole task of one monitor.
+/// Configuration of one monitor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MonitorConfig {
-    /// Name of the container, or of the exec.
+    /// Container or exec ID.
     pub id: String,
-    /// Container or exec.
+    /// The container or exec to supervise.
     pub kind: MonitorKind,
-    /// Which OCI runtime does it.
+    /// The OCI runtime to use.
     pub runtime: RuntimeChoice,
-    /// Pseudo-terminal instead of three pipes.
+    /// Whether to allocate a PTY instead of three pipes.
     #[serde(default)]
     pub terminal: bool,
     /// Keep standard input open for clients. Otherwise it is /dev/null (or an idle terminal).
@@ -27,68 +27,69 @@ pub struct MonitorConfig {
     /// Rows and columns of the terminal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub console_size: Option<(u16, u16)>,
-    /// Where output is kept; none keeps nothing.
+    /// Log destination, or `None` to disable the log file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<LogConfig>,
-    /// Where output waits for a receiver, besides that.
+    /// Optional on-disk queue that also receives the output, for log forwarding.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<QueueConfig>,
-    /// The file of the lease without which the container must not run.
+    /// Path of the node's lease file. If set, the container may run only while the lease is valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<PathBuf>,
-    /// How many listening sockets the monitor has inherited, from descriptor 3 on. It keeps them, and the container gets them
-    /// too. Their names are in its variable `LISTEN_FDNAMES`.
+    /// Number of listening sockets that the monitor inherits, starting at file descriptor 3. The monitor
+    /// keeps them open and passes them to the container. `LISTEN_FDNAMES` holds their names.
     #[serde(default)]
     pub sockets: u16,
-    /// The container is restored instead of started, by the command line of its runtime. It runs from its creation on.
+    /// Checkpoint to restore with the runtime's `restore` command. A restored container runs as soon as it is
+    /// created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
 }
 
-/// A container that criu has written to files.
+/// A CRIU checkpoint to restore.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
-    /// The folder of the files.
+    /// Directory that holds the checkpoint images.
     pub images: PathBuf,
-    /// criu's executable.
+    /// Path of the CRIU executable.
     pub criu: PathBuf,
 }
 
-/// What the monitor stays with.
+/// The kind of process that a monitor supervises.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MonitorKind {
     /// A container from a bundle.
     Container {
-        /// Folder with `config.json`.
+        /// Bundle directory, which contains `config.json`.
         bundle: PathBuf,
-        /// Root file system that the monitor mounts; without it, the bundle's `root.path` is used as it is.
+        /// Overlay to mount as the rootfs. If `None`, the bundle's `root.path` is used directly.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         rootfs: Option<Overlay>,
     },
     /// A process in a running container.
     Exec {
-        /// The container.
+        /// ID of the target container.
         container: String,
-        /// OCI process document.
+        /// Path of the OCI process JSON file.
         process: PathBuf,
     },
 }
 
-/// Which OCI runtime makes the container.
+/// The OCI runtime that creates the container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RuntimeChoice {
-    /// This one.
+    /// The built-in runtime, running inside the monitor process.
     Own {
-        /// Where state is kept.
+        /// The runtime's state directory.
         root: PathBuf,
     },
-    /// Another executable with runc's command line.
+    /// An external runtime with a runc-compatible CLI.
     External {
-        /// The executable.
+        /// Path of the runtime executable.
         path: PathBuf,
-        /// Where it keeps its state.
+        /// The runtime's state directory (`--root`).
         root: PathBuf,
         /// Pass `--systemd-cgroup`.
         #[serde(default)]
@@ -96,39 +97,39 @@ pub enum RuntimeChoice {
     },
 }
 
-/// Where the output goes.
+/// Format and location of the container's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogConfig {
     /// Docker's json-file format.
     JsonFile {
-        /// The newest file; older ones are `path.1`, `path.2` and so on.
+        /// Path of the current log file. Rotated files are `path.1`, `path.2` and so on.
         path: PathBuf,
         /// Bytes after which the file is rotated; 0 means no limit.
         max_size: u64,
-        /// Files kept, the newest included; 0 counts as 1.
+        /// Number of files to keep, including the current one. 0 is treated as 1.
         max_file: u32,
     },
 }
 
-/// The queue of lines for a receiver, see [`super::queue`].
+/// Configuration of the log forwarding queue. See [`super::queue`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueConfig {
-    /// Its folder, which exists.
+    /// Queue directory, which must already exist.
     #[serde(rename = "folder")]
     pub dir: PathBuf,
-    /// It is full if so many bytes wait.
+    /// Number of unconsumed bytes at which the queue is full.
     pub limit: u64,
-    /// What happens then.
+    /// Behavior when the queue is full.
     pub when_full: WhenFull,
 }
 
-/// What happens to the output while a queue is full.
+/// Handling of container output while the queue is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WhenFull {
     /// New lines are dropped and counted.
     Drop,
-    /// It is not read, so the program waits.
+    /// The monitor stops reading output, which blocks the container's writes.
     Wait,
 }

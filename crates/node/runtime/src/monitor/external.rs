@@ -1,5 +1,5 @@
-//! Other OCI runtimes with runc's command line. The monitor is a sub-reaper, so it becomes the parent of the
-//! processes that they leave.
+//! Support for external OCI runtimes with a runc-compatible CLI. The monitor is a subreaper, so it adopts the
+//! container process when the runtime exits.
 
 use std::{
     fs, io,
@@ -18,22 +18,22 @@ use crate::{
     protect, start_socket,
 };
 
-/// One runtime, used for one container.
+/// An external runtime, configured for one container.
 #[derive(Debug)]
 pub struct External {
-    /// The executable.
+    /// Path of the runtime executable.
     pub path: PathBuf,
-    /// Where it keeps its state.
+    /// The runtime's state directory (`--root`).
     pub root: PathBuf,
     /// Pass `--systemd-cgroup`.
     pub systemd_cgroup: bool,
-    /// The monitor's folder.
+    /// The monitor directory.
     pub dir: PathBuf,
-    /// What the container is restored from, if it is.
+    /// Checkpoint to restore the container from, if any.
     pub restore: Option<Restore>,
 }
 
-/// Name of the console socket in the monitor's folder.
+/// Name of the console socket in the monitor directory.
 const CONSOLE_SOCKET: &str = "console.sock";
 
 impl External {
@@ -46,7 +46,7 @@ impl External {
         if let Some(restore) = &self.restore {
             command.arg("--criu").arg(&restore.criu);
         }
-        // It may be this very program.
+        // The external runtime may be gantry-runtime itself, which must not inherit this marker.
         command.env_remove(protect::PROTECTED_ENV);
         gantry_linux::process::with_fresh_signals(&mut command);
         command
@@ -60,7 +60,7 @@ impl External {
         self.dir.join("pid")
     }
 
-    /// `create` or `restore`; returns the first process and the terminal.
+    /// Runs `create` or `restore`. Returns the init process's PID and the PTY master, if any.
     pub fn create(&self, id: &str, bundle: &Path, stdio: Stdio) -> Result<(i32, Option<OwnedFd>)> {
         self.with_process(
             if self.restore.is_some() { "restore" } else { "create" },
@@ -76,7 +76,7 @@ impl External {
         )
     }
 
-    /// `exec --detach`; returns the process and the terminal.
+    /// Runs `exec --detach`. Returns the process's PID and the PTY master, if any.
     pub fn exec(&self, container: &str, process: &Path, stdio: Stdio) -> Result<(i32, Option<OwnedFd>)> {
         self.with_process(
             "exec",
@@ -107,7 +107,7 @@ impl External {
             _ => {
                 command.arg("--console-socket").arg(self.dir.join(CONSOLE_SOCKET));
                 command.stdin(CommandStdio::null()).stdout(CommandStdio::null()).stderr(CommandStdio::null());
-                // One left by a monitor that was killed.
+                // Remove a stale socket left by a killed monitor.
                 let _ = fs::remove_file(self.dir.join(CONSOLE_SOCKET));
                 let listener = start_socket::listen_in(
                     &self.dir,
@@ -115,7 +115,7 @@ impl External {
                     SocketType::STREAM,
                     SocketFlags::empty(),
                 );
-                Some(listener.context(|| "listen for the terminal".to_owned())?)
+                Some(listener.context(|| "listen on the console socket".to_owned())?)
             }
         };
         command.args(operands);
@@ -127,28 +127,30 @@ impl External {
         }
         let file = self.pid_file();
         let text = fs::read_to_string(&file).context(|| format!("read {}", file.display()))?;
-        let pid =
-            text.trim().parse::<i32>().map_err(|_| self.failure(name, &format!("bad pid file {text:?}")))?;
+        let pid = text
+            .trim()
+            .parse::<i32>()
+            .map_err(|_| self.failure(name, &format!("invalid pid file contents {text:?}")))?;
         let terminal = listener.map(|listener| self.take_terminal(&listener)).transpose()?;
         Ok((pid, terminal))
     }
 
-    /// The runtime has connected and sent before it ended, so this does not wait.
+    /// Receives the PTY master. Does not block, because the runtime sent it before exiting.
     fn take_terminal(&self, listener: &OwnedFd) -> Result<OwnedFd> {
-        let words = || format!("take the terminal from {}", self.path.display());
+        let words = || format!("receive the terminal from {}", self.path.display());
         let connection = rustix::net::accept_with(listener, SocketFlags::CLOEXEC).context(words)?;
         let (_, terminal) = channel::receive(connection.as_fd()).context(words)?;
-        // It is of no use any more.
+        // The socket is no longer needed.
         let _ = fs::remove_file(self.dir.join(CONSOLE_SOCKET));
         terminal.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof)).context(words)
     }
 
-    /// `start`, unless the container was restored.
+    /// Runs `start`, unless the container was restored.
     pub fn start(&self, id: &str) -> Result<()> {
         if self.restore.is_some() { Ok(()) } else { self.simple("start", &[id]) }
     }
 
-    /// `delete --force`.
+    /// Runs `delete --force`.
     pub fn delete(&self, id: &str) -> Result<()> {
         self.simple("delete", &["--force", id])
     }
@@ -165,10 +167,10 @@ impl External {
             return Ok(());
         }
         let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        Err(self.failure(name, if said.is_empty() { "failed without a word" } else { &said }))
+        Err(self.failure(name, if said.is_empty() { "failed without an error message" } else { &said }))
     }
 
-    /// The last error in the runtime's own log says more than its exit code.
+    /// Builds an error from the last error entry in the runtime's log, falling back to `otherwise`.
     fn failure(&self, command: &'static str, otherwise: &str) -> Error {
         let log = fs::read_to_string(self.log()).unwrap_or_default();
         let message = log

@@ -1,9 +1,8 @@
-//! Clients that follow the log. Each gets every file of it as an open descriptor, beginning with the present
-//! one.
+//! Log followers, which receive a file descriptor for the current log file and for each later one.
 //!
-//! A reader that uses names can miss a file, because a rotation may rename and remove it at any moment. A
-//! descriptor leads to everything that was ever written. One byte comes with each descriptor. The end of the
-//! connection is the end of the log.
+//! Opening log files by name races with rotation, which can rename or delete them at any time. A file
+//! descriptor stays valid regardless. Each one is sent with a one-byte tag, and the connection is closed when
+//! the log ends.
 
 use std::{
     os::fd::{BorrowedFd, OwnedFd},
@@ -17,8 +16,8 @@ use rustix::{
 
 use crate::channel;
 
-/// How long a follower that accepts no more files may delay the log. Hundreds fit into its socket before
-/// that.
+/// How long a stalled follower may block logging. This applies only once its socket is full, which takes
+/// hundreds of files.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The followers' sockets.
@@ -26,9 +25,9 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Followers(Vec<OwnedFd>);
 
 impl Followers {
-    /// Adds a follower, and gives it the present file.
+    /// Adds a follower and sends it the current log file.
     pub fn add(&mut self, socket: OwnedFd, file: Option<BorrowedFd<'_>>) {
-        // Most followers disconnect between two rotations without a message.
+        // Prune followers that have disconnected since the last rotation.
         self.0.retain(|socket| !has_left(socket));
         let blocking = rustix::io::ioctl_fionbio(&socket, false)
             .and_then(|()| sockopt::set_socket_timeout(&socket, sockopt::Timeout::Send, Some(SEND_TIMEOUT)));
@@ -37,29 +36,29 @@ impl Followers {
         }
     }
 
-    /// Whether there is anybody.
+    /// Returns whether there are no followers.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Gives every follower the next file. One that does not take it is disconnected, which tells it that
-    /// something is missing.
+    /// Sends a new log file to every follower. Followers that do not accept it are disconnected, so they can
+    /// detect the gap.
     pub fn hand_out(&mut self, file: BorrowedFd<'_>) {
         self.0.retain(|socket| give(socket, file));
     }
 
-    /// The log has ended.
+    /// Sends [`END`] to every follower and closes the connections.
     pub fn finish(&mut self) {
-        // A follower that was disconnected before does not get this byte.
+        // The marker distinguishes the end of the log from an early disconnect.
         for socket in std::mem::take(&mut self.0) {
             let _ = channel::send(std::os::fd::AsFd::as_fd(&socket), &[END], None);
         }
     }
 }
 
-/// Comes with a file.
+/// Tag byte that accompanies a log file descriptor.
 pub const FILE: u8 = b'f';
-/// Comes alone: there will be no more files.
+/// Tag byte that marks the end of the log.
 pub const END: u8 = b'e';
 
 fn give(socket: &OwnedFd, file: BorrowedFd<'_>) -> bool {

@@ -1,46 +1,45 @@
-//! Frames of the attach socket: an 8-byte header `[kind, 0, 0, 0, length u32 BE]` and a payload.
+//! Framing for the attach socket: an 8-byte header `[kind, 0, 0, 0, length u32 BE]` followed by the payload.
 //!
-//! Frames of output have the same bytes as Docker's multiplexed streams, so an API server can forward them
-//! unread. A client gets nothing before it has sent [`FrameKind::Subscribe`]. At the end it gets
-//! [`FrameKind::Exit`] (if it subscribed to that) as the last frame, then end of file.
+//! Output frames are identical to Docker's multiplexed stream format, so the API server can forward them
+//! without parsing. A client receives nothing until it sends [`FrameKind::Subscribe`]. When the process
+//! exits, subscribed clients receive [`FrameKind::Exit`] followed by EOF.
 //!
-//! For a client that does not read, up to [`CLIENT_BUFFER`] bytes of frames are kept. Beyond that, the
-//! monitor stops reading from the container until the client has caught up. The program waits without a limit
-//! for its own client, which started it ([`Subscription::BLOCKING`]). It waits at most [`SLOW_CLIENT_SECONDS`]
-//! for any other client. That one is then disconnected, and notices because it got no [`FrameKind::Exit`].
-//! After the end of the process nothing waits any more, and every client can read the rest at its own pace.
+//! The monitor buffers up to [`CLIENT_BUFFER`] bytes per client, then stops reading from the container until
+//! the client catches up. The client that started the process ([`Subscription::BLOCKING`]) can block it
+//! indefinitely. Any other client is disconnected after [`SLOW_CLIENT_SECONDS`], which it can detect by the
+//! missing exit frame. Once the process has exited, there is no time limit for reading the remaining output.
 
-/// Bytes of a header.
+/// Size of a frame header in bytes.
 pub const HEADER_LEN: usize = 8;
-/// Longest payload that the monitor accepts from a client.
+/// Maximum payload size in bytes that the monitor accepts from a client.
 pub const MAX_PAYLOAD: usize = 64 * 1024;
-/// Bytes kept for a client that does not read.
+/// Bytes of output buffered per client before backpressure applies.
 pub const CLIENT_BUFFER: usize = 64 * 1024;
-/// How many seconds a client other than the program's own may block the output before it is disconnected.
+/// Seconds that a non-blocking client may stall the output before it is disconnected.
 pub const SLOW_CLIENT_SECONDS: u64 = 10;
 
-/// What a frame is.
+/// The frame type, stored in the first header byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum FrameKind {
     /// Client to monitor: data for standard input.
     Stdin = 0,
-    /// Monitor to client: standard output (everything, with a terminal).
+    /// Monitor to client: standard output, or all output if the process has a terminal.
     Stdout = 1,
     /// Monitor to client: standard error.
     Stderr = 2,
-    /// Client to monitor: no more standard input. Empty.
+    /// Client to monitor: close standard input. Has no payload.
     CloseStdin = 4,
-    /// Client to monitor: new terminal size; rows and columns, u16 BE each.
+    /// Client to monitor: resize the terminal. The payload is rows and columns as big-endian `u16` values.
     Resize = 5,
-    /// Monitor to client: the process has ended; JSON of [`super::ExitStatus`].
+    /// Monitor to client: the process has exited. The payload is a JSON [`super::ExitStatus`].
     Exit = 6,
-    /// Client to monitor: what it wants to get; one byte, see [`Subscription`].
+    /// Client to monitor: select the frames to receive. The payload is one [`Subscription`] byte.
     Subscribe = 7,
 }
 
 impl FrameKind {
-    /// The kind of a number.
+    /// Decodes a frame type, or returns `None` if it is unknown.
     pub fn from_byte(byte: u8) -> Option<FrameKind> {
         Some(match byte {
             0 => FrameKind::Stdin,
@@ -55,7 +54,7 @@ impl FrameKind {
     }
 }
 
-/// What a client wants to get, as a bit mask.
+/// Bit mask that selects the frames a client receives.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Subscription(pub u8);
 
@@ -66,19 +65,20 @@ impl Subscription {
     pub const STDERR: Subscription = Subscription(2);
     /// The exit status.
     pub const EXIT: Subscription = Subscription(4);
-    /// All of it.
+    /// Standard output, standard error and the exit status.
     pub const ALL: Subscription = Subscription(7);
-    /// With others: the program waits for this client without a limit.
+    /// Modifier that lets this client block the process's output indefinitely.
     pub const BLOCKING: Subscription = Subscription(8);
-    /// Alone: the files of the log instead of frames, see [`super::followers`].
+    /// Requests log file descriptors instead of frames, and overrides all other bits. See
+    /// [`super::followers`].
     pub const LOG: Subscription = Subscription(16);
 
-    /// Whether every bit of `other` is set.
+    /// Returns whether every bit of `other` is set.
     pub fn has(self, other: Subscription) -> bool {
         self.0 & other.0 == other.0
     }
 
-    /// Both.
+    /// Returns the union of both subscriptions.
     #[must_use]
     pub fn with(self, other: Subscription) -> Subscription {
         Subscription(self.0 | other.0)
@@ -88,30 +88,30 @@ impl Subscription {
 /// A decoded header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameHeader {
-    /// Which frame.
+    /// The frame type.
     pub kind: FrameKind,
-    /// Length of the payload.
+    /// Payload length in bytes.
     pub len: usize,
 }
 
-/// A header that this version does not know.
+/// An invalid frame header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// The kind is not one of the contract.
-    #[error("frame of unknown kind {0}")]
+    /// The frame type is not part of the protocol.
+    #[error("unknown frame type {0}")]
     UnknownKind(u8),
     /// The payload is longer than [`MAX_PAYLOAD`].
-    #[error("frame of {0} bytes is longer than {MAX_PAYLOAD}")]
+    #[error("frame of {0} bytes exceeds the limit of {MAX_PAYLOAD}")]
     TooLong(usize),
 }
 
-/// Header of a payload of `len` bytes.
+/// Encodes the header for a payload of `len` bytes.
 pub fn header(kind: FrameKind, len: usize) -> [u8; HEADER_LEN] {
     let len = u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes();
     [kind as u8, 0, 0, 0, len[0], len[1], len[2], len[3]]
 }
 
-/// A whole frame as bytes.
+/// Encodes a complete frame.
 pub fn encode(kind: FrameKind, payload: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEADER_LEN + payload.len());
     bytes.extend_from_slice(&header(kind, payload.len()));
@@ -119,24 +119,28 @@ pub fn encode(kind: FrameKind, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A subscription as bytes.
+/// Encodes a [`FrameKind::Subscribe`] frame.
 pub fn encode_subscribe(subscription: Subscription) -> Vec<u8> {
     encode(FrameKind::Subscribe, &[subscription.0])
 }
 
-/// A new terminal size as bytes.
+/// Encodes a [`FrameKind::Resize`] frame.
 pub fn encode_resize(rows: u16, columns: u16) -> Vec<u8> {
     let (rows, columns) = (rows.to_be_bytes(), columns.to_be_bytes());
     encode(FrameKind::Resize, &[rows[0], rows[1], columns[0], columns[1]])
 }
 
-/// Rows and columns of a resize payload.
+/// Decodes a resize payload into rows and columns. Returns `None` unless it is 4 bytes long.
 pub fn decode_resize(payload: &[u8]) -> Option<(u16, u16)> {
     let [r0, r1, c0, c1] = payload.try_into().ok()?;
     Some((u16::from_be_bytes([r0, r1]), u16::from_be_bytes([c0, c1])))
 }
 
-/// Decodes a header; for either direction.
+/// Decodes a frame header sent in either direction.
+///
+/// # Errors
+///
+/// Fails if the frame type is unknown or the length exceeds [`MAX_PAYLOAD`].
 pub fn decode_header(bytes: [u8; HEADER_LEN]) -> Result<FrameHeader, FrameError> {
     let kind = FrameKind::from_byte(bytes[0]).ok_or(FrameError::UnknownKind(bytes[0]))?;
     let len = u32::from_be_bytes([bytes[4], bytes[5], bytes[6], bytes[7]]) as usize;
@@ -146,16 +150,20 @@ pub fn decode_header(bytes: [u8; HEADER_LEN]) -> Result<FrameHeader, FrameError>
     Ok(FrameHeader { kind, len })
 }
 
-/// A frame in memory.
+/// A decoded frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
-    /// Which.
+    /// The frame type.
     pub kind: FrameKind,
-    /// What it carries.
+    /// The bytes that follow the header.
     pub payload: Vec<u8>,
 }
 
-/// Removes the first whole frame from a buffer; none while it is incomplete.
+/// Removes and returns the first frame in `buffer`, or returns `None` if it is incomplete.
+///
+/// # Errors
+///
+/// Fails if the frame type is unknown or the length exceeds [`MAX_PAYLOAD`].
 pub fn take_frame(buffer: &mut Vec<u8>) -> Result<Option<Frame>, FrameError> {
     let Some(head) = buffer.first_chunk::<HEADER_LEN>() else { return Ok(None) };
     let head = decode_header(*head)?;

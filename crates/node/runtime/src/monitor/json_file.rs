@@ -1,6 +1,7 @@
-//! The log in Docker's json-file format: one JSON object on each line, rotated by renaming.
+//! Log writer for Docker's json-file format: one JSON object per line, with rotation by renaming.
 //!
-//! A log that cannot be written (disk full) never stops the container. The line is dropped and counted.
+//! Write failures, such as a full disk, never block the container. The affected lines are dropped and
+//! counted.
 
 use std::{
     fs::{File, OpenOptions},
@@ -16,10 +17,10 @@ use jiff::fmt::temporal::DateTimePrinter;
 
 use super::{LogConfig, followers::Followers, rotation::RotationLock};
 
-/// So many bytes of records are written at once, even if more follow. This bounds the monitor's memory.
+/// Buffer size that triggers a flush, which bounds the monitor's memory use.
 const MAX_BATCH_BYTES: usize = 32 * 1024;
 
-/// A log file, and the records that go there next.
+/// A buffered writer for a json-file log.
 #[derive(Debug)]
 pub struct JsonFile {
     path: PathBuf,
@@ -33,7 +34,7 @@ pub struct JsonFile {
 }
 
 impl JsonFile {
-    /// Opens the log for appending. If a file cannot be opened, every line tries again.
+    /// Opens the log for appending. If that fails, each flush retries.
     pub fn open(config: &LogConfig) -> JsonFile {
         let LogConfig::JsonFile { path, max_size, max_file } = config;
         let mut log = JsonFile {
@@ -46,7 +47,7 @@ impl JsonFile {
             pending: Vec::new(),
             followers: Followers::default(),
         };
-        // The failure shows as dropped lines.
+        // A failure is reported through the dropped line count.
         let _ = log.reopen();
         log
     }
@@ -54,10 +55,10 @@ impl JsonFile {
     fn reopen(&mut self) -> io::Result<()> {
         let file = OpenOptions::new().create(true).append(true).mode(0o640).open(&self.path)?;
         self.size = file.metadata()?.len();
-        // If a monitor or machine died in the middle of a line, the next line must not be damaged.
+        // A crash may have left a partial line. Terminate it so that it does not corrupt the next one.
         let mut last = [b'\n'];
         if self.size > 0 {
-            // A file in append mode cannot be read, so this uses a second handle.
+            // `file` is write-only, so read through a second handle.
             File::open(&self.path)?.read_exact_at(&mut last, self.size - 1)?;
         }
         self.file = Some(file);
@@ -70,13 +71,13 @@ impl JsonFile {
         Ok(())
     }
 
-    /// Takes in somebody who follows the log.
+    /// Adds a log follower.
     pub fn follow(&mut self, socket: OwnedFd) {
         let present = self.file.as_ref().and_then(|_| File::open(&self.path).ok());
         self.followers.add(socket, present.as_ref().map(AsFd::as_fd));
     }
 
-    /// Takes a line. It is in the file after the next [`JsonFile::flush`].
+    /// Buffers a line until the next [`JsonFile::flush`].
     pub fn push(&mut self, stream: &str, time: jiff::Timestamp, text: &[u8]) {
         self.pending.extend_from_slice(b"{\"log\":\"");
         escape(text, &mut self.pending);
@@ -86,7 +87,7 @@ impl JsonFile {
         // Writing to memory does not fail.
         let _ = DateTimePrinter::new().print_timestamp(&time, &mut self.pending);
         self.pending.extend_from_slice(b"\"}\n");
-        // A file that is due is rotated first, and then the next one is empty.
+        // If rotation is due, the lines will go to a new, empty file.
         let size = if self.is_due() { 0 } else { self.size };
         let fills = self.max_size > 0 && size + self.pending.len() as u64 >= self.max_size;
         if fills || self.pending.len() >= MAX_BATCH_BYTES {
@@ -108,13 +109,13 @@ impl JsonFile {
         self.pending = lines;
     }
 
-    /// The log has ended.
+    /// Flushes the log and notifies followers that it has ended.
     pub fn finish(&mut self) {
         self.flush();
         self.followers.finish();
     }
 
-    /// Lines that could not be written.
+    /// Returns the number of lines that could not be written.
     pub fn dropped(&self) -> u64 {
         self.dropped
     }
@@ -130,15 +131,15 @@ impl JsonFile {
         if self.is_due() { self.rotate() } else { Ok(()) }
     }
 
-    /// An error comes with the number of bytes that the file has kept.
+    /// Appends `lines` to the file. An error includes the number of bytes that were kept.
     fn append(&mut self, lines: &[u8]) -> Result<(), (io::Error, usize)> {
         let Some(file) = self.file.as_mut() else { return Err((io::ErrorKind::NotFound.into(), 0)) };
         let Err(error) = file.write_all(lines) else {
             self.size += lines.len() as u64;
             return Ok(());
         };
-        // Half a line would break every reader. If even this fails, the next opening repairs it. If another
-        // process has emptied the file meanwhile, this must not make it longer.
+        // Truncate a partial line, which would break readers. If that also fails, the next open repairs it.
+        // Take care not to extend a file that another process has truncated.
         let grown = file.metadata().ok().and_then(|now| now.len().checked_sub(self.size));
         let written = grown.and_then(|grown| lines.get(..usize::try_from(grown).ok()?)).unwrap_or_default();
         let kept = written.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
@@ -157,7 +158,7 @@ impl JsonFile {
     }
 }
 
-/// For each byte, whether it stands for itself in a record. Each byte of a container's output is looked up here.
+/// Lookup table of the bytes that need no escaping. This is on the hot path for all container output.
 static IS_PLAIN: [bool; 256] = {
     let (mut table, mut byte) = ([false; 256], b' ');
     while byte <= b'~' {
@@ -170,7 +171,7 @@ static IS_PLAIN: [bool; 256] = {
 /// Escapes like Docker's encoder: control characters, quotes, `<>&`, and the two line separators of
 /// JavaScript. Invalid UTF-8 becomes the replacement character.
 fn escape(text: &[u8], out: &mut Vec<u8>) {
-    // Most lines need nothing but the escape of their newline.
+    // Fast path: in most lines, only the newline needs escaping.
     let (mut length, end) = (0, text.len());
     while length < end && IS_PLAIN[text[length] as usize] {
         length += 1;

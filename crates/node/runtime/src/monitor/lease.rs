@@ -1,7 +1,8 @@
-//! A lease: a file that says until when containers may run. The engine extends it, and each monitor kills its container when it
-//! has run out. So that also happens while the daemon is dead or hangs.
+//! The node lease: a file holding the deadline until which containers may run. The engine renews it, and each
+//! monitor kills its container on expiry, so fencing works even if the daemon has crashed or hung.
 //!
-//! The file holds milliseconds of `CLOCK_BOOTTIME`. Nobody can set that clock, and it goes on while the machine sleeps.
+//! The deadline is in milliseconds of `CLOCK_BOOTTIME`, which cannot be set and keeps counting during
+//! suspend.
 
 use std::{
     io,
@@ -11,16 +12,20 @@ use std::{
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The longest wait between two looks. The timeout of poll(2) stands still while the machine sleeps.
+/// Maximum time between lease checks. Needed because poll(2) timeouts do not advance during suspend.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 fn now() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or(Duration::MAX)
 }
 
-/// Lets the lease in a file last until a moment.
+/// Atomically sets the lease at `path` to expire at `until`.
+///
+/// # Errors
+///
+/// Fails if the lease file cannot be written or renamed into place.
 pub fn extend(path: &Path, until: Instant) -> io::Result<()> {
-    // In this order, a delay between the two clocks makes the lease shorter.
+    // Read the boot clock first, so that a delay between the two clock reads can only shorten the lease.
     let end = now().saturating_add(until.saturating_duration_since(Instant::now()));
     let new = path.with_extension("new");
     std::fs::write(&new, end.as_millis().to_string())?;
@@ -38,7 +43,7 @@ impl Lease {
         Self { path, end: Duration::ZERO }
     }
 
-    /// How long the monitor may wait until it asks again; `None` if the lease has run out, or can't be read.
+    /// Returns the time until the next check, or `None` if the lease has expired or cannot be read.
     pub fn left(&mut self) -> Option<Duration> {
         if self.end <= now() {
             self.end = Duration::from_millis(std::fs::read_to_string(&self.path).ok()?.parse().ok()?);

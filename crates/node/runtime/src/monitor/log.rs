@@ -1,4 +1,4 @@
-//! The log of a process: its output is cut into lines, which go to a file, to the queue for a receiver, or to both.
+//! Splits process output into lines and writes them to the log file, the forwarding queue, or both.
 
 use std::{os::fd::OwnedFd, time::Duration};
 
@@ -9,10 +9,11 @@ use super::{
     queue::{Kind, Queue},
 };
 
-/// Docker cuts longer lines into pieces of this size. Only the last piece ends with the newline.
+/// Maximum line length in bytes. As in Docker, longer lines are split, and only the last part ends with a
+/// newline.
 pub const MAX_LINE_LEN: usize = 16 * 1024;
 
-/// The places of the lines, and the unfinished lines of both streams.
+/// The log destinations and the partial line buffered for each stream.
 #[derive(Debug)]
 pub struct Log {
     file: Option<JsonFile>,
@@ -21,7 +22,7 @@ pub struct Log {
 }
 
 impl Log {
-    /// Opens the log of a monitor; `None` if its output is not kept.
+    /// Opens the configured destinations, or returns `None` if there are none.
     pub fn open(config: &MonitorConfig) -> Option<Log> {
         let (file, queue) = (config.log.as_ref().map(JsonFile::open), config.queue.clone().map(Queue::open));
         (file.is_some() || queue.is_some()).then(|| Log::new(file, queue))
@@ -31,14 +32,14 @@ impl Log {
         Log { file, queue, unfinished: [Vec::new(), Vec::new()] }
     }
 
-    /// Takes in somebody who follows the file. Without a file, the connection ends.
+    /// Adds a follower of the log file. Closes the connection if there is no file.
     pub fn follow(&mut self, socket: OwnedFd) {
         if let Some(file) = &mut self.file {
             file.follow(socket);
         }
     }
 
-    /// Takes output. Its whole lines are written at once, and together.
+    /// Writes the complete lines in `bytes` as one batch and buffers the remainder.
     pub fn write(&mut self, kind: FrameKind, mut bytes: &[u8]) {
         let stream = usize::from(kind == FrameKind::Stderr);
         while !bytes.is_empty() {
@@ -65,7 +66,7 @@ impl Log {
         self.queue.iter_mut().for_each(Queue::flush);
     }
 
-    /// Writes unfinished lines. Call this at the end of the streams.
+    /// Flushes partial lines and ends the log. Call this when both streams are at EOF.
     pub fn finish(&mut self) {
         for stream in 0..2 {
             let line = std::mem::take(&mut self.unfinished[stream]);
@@ -77,22 +78,22 @@ impl Log {
         self.queue.iter_mut().for_each(Queue::finish);
     }
 
-    /// Lines that could not be written to the file.
+    /// Returns the number of lines that could not be written to the file.
     pub fn dropped(&self) -> u64 {
         self.file.as_ref().map_or(0, JsonFile::dropped)
     }
 
-    /// Dropped lines of which the receiver will not hear.
+    /// Returns the number of dropped lines that are not recorded in the forwarding queue.
     pub fn unreported_drops(&self) -> u64 {
         self.queue.as_ref().map_or(0, Queue::unreported_drops)
     }
 
-    /// Whether the program has to wait for its receiver.
+    /// Returns whether a full queue is blocking the process's output.
     pub fn holds_output(&self) -> bool {
         self.queue.as_ref().is_some_and(Queue::holds_output)
     }
 
-    /// Looks after a full queue. Returns when to do that again.
+    /// Rechecks a full queue. Returns the time until the next check, if one is needed.
     pub fn watch(&mut self) -> Option<Duration> {
         self.queue.as_mut()?.watch()
     }

@@ -1,10 +1,11 @@
-//! The queue: lines that wait in a folder until the daemon has sent them to a receiver.
+//! On-disk queue of log lines for the daemon to forward.
 //!
-//! The monitor appends records to segments, and rings a bell. A segment's name is a number that grows by the length of the
-//! segment before it, so the names tell how much is waiting. The daemon removes a segment when it has sent all of it and there
-//! is a later one. Nothing is renamed or changed, so the two need no lock, and each may die at any moment.
+//! The monitor appends records to segment files and wakes the daemon through a FIFO. Segments are named by
+//! cumulative byte offset, so the backlog can be computed from the names. The daemon deletes a segment once
+//! it has been forwarded and a newer one exists. Files are never renamed or rewritten, so no locking is
+//! needed and either side may crash at any time.
 //!
-//! A record is a [`Header`] and a text. A record that is cut off is the last one of its segment.
+//! A record is a [`Header`] followed by its payload. A truncated record is always the last in its segment.
 
 use std::{
     fs::{self, File},
@@ -16,36 +17,36 @@ use std::{
 
 use super::config::{QueueConfig, WhenFull};
 
-/// Name of the FIFO that gets a byte when there are new records.
+/// Name of the FIFO that wakes the daemon when new records are available.
 pub const WAKEUP_FIFO: &str = "bell";
-/// Bytes of a header.
+/// Size of a record header in bytes.
 pub const HEADER_LEN: usize = 11;
 
-/// What a record is.
+/// The record type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
-    /// A line of standard output with its newline, or a piece of a line without one.
+    /// A line from standard output. A partial line has no trailing newline.
     Stdout = 1,
-    /// The same for standard error.
+    /// A line from standard error. A partial line has no trailing newline.
     Stderr = 2,
-    /// Lines are missing here. The text is their number in decimal digits.
+    /// A marker for dropped lines. The payload is their count in decimal.
     Dropped = 3,
 }
 
-/// The head of a record: its kind, its time (i64 LE) and the length of its text (u16 LE).
+/// A record header: type, timestamp (i64 LE) and payload length (u16 LE).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
-    /// Which.
+    /// The record type.
     pub kind: Kind,
-    /// Nanoseconds since 1970.
+    /// Nanoseconds since the Unix epoch.
     pub time: i64,
-    /// Bytes of the text.
+    /// Payload length in bytes.
     pub length: u16,
 }
 
 impl Header {
-    /// Reads a header; `None` for damaged bytes, such as the zeros that a power failure leaves.
+    /// Decodes a header. Returns `None` for corrupt data, such as the zeros left by a power failure.
     pub fn decode(bytes: &[u8; HEADER_LEN]) -> Option<Header> {
         let [kind, time @ .., low, high] = *bytes;
         let kind = [Kind::Stdout, Kind::Stderr, Kind::Dropped].into_iter().find(|one| *one as u8 == kind)?;
@@ -53,7 +54,11 @@ impl Header {
     }
 }
 
-/// The numbers of a queue's segments, the oldest first.
+/// Returns the queue's segment numbers, oldest first.
+///
+/// # Errors
+///
+/// Fails if `dir` cannot be listed.
 pub fn segments(dir: &Path) -> io::Result<Vec<u64>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -63,7 +68,7 @@ pub fn segments(dir: &Path) -> io::Result<Vec<u64>> {
     Ok(found)
 }
 
-/// The file of a segment.
+/// Returns the path of a segment file.
 pub fn segment(dir: &Path, number: u64) -> PathBuf {
     dir.join(number.to_string())
 }
@@ -72,19 +77,19 @@ pub fn segment(dir: &Path, number: u64) -> PathBuf {
 #[derive(Debug)]
 pub struct Queue {
     config: QueueConfig,
-    /// It is open for reading too, so that it keeps its bytes while no daemon listens.
+    /// The wakeup FIFO, opened read-write so that it retains data while the daemon is not reading.
     wakeup: Option<File>,
-    /// The present segment, and its length.
+    /// The current segment and its length in bytes.
     present: Option<(File, u64)>,
     pending: Vec<u8>,
     lines: u64,
-    /// Dropped lines of which no record tells yet.
+    /// Number of dropped lines not yet covered by a [`Kind::Dropped`] record.
     unreported_drops: u64,
     is_full: bool,
 }
 
 impl Queue {
-    /// Opens a queue whose folder exists. Its first lines begin a new segment.
+    /// Opens the queue in an existing directory. The first write starts a new segment.
     pub fn open(config: QueueConfig) -> Queue {
         let mut options = File::options();
         let bell =
@@ -100,34 +105,34 @@ impl Queue {
         }
     }
 
-    /// Takes a line of 64 KiB at most. [`Queue::flush`] writes it.
+    /// Buffers a line of up to 64 KiB until the next [`Queue::flush`].
     pub fn push(&mut self, kind: Kind, time: jiff::Timestamp, text: &[u8]) {
         encode(kind, time, text, &mut self.pending);
         self.lines += 1;
     }
 
-    /// Writes the pending lines, or drops them if there is no room and the program must not wait.
+    /// Writes the buffered lines, or drops them if the queue is full and in [`WhenFull::Drop`] mode.
     pub fn flush(&mut self) {
         self.write_out(self.config.when_full == WhenFull::Wait);
     }
 
-    /// The output has ended. Dropped lines are told now, even if there is no room.
+    /// Flushes at the end of output and records the dropped line count, even if the queue is full.
     pub fn finish(&mut self) {
         self.flush();
         self.write_out(true);
     }
 
-    /// Dropped lines of which the queue does not tell, because even that found no room.
+    /// Returns the number of dropped lines for which no [`Kind::Dropped`] record could be written.
     pub fn unreported_drops(&self) -> u64 {
         self.unreported_drops
     }
 
-    /// Whether the program has to wait.
+    /// Returns whether the queue is full and must block the process's output.
     pub fn holds_output(&self) -> bool {
         self.is_full && self.config.when_full == WhenFull::Wait
     }
 
-    /// Looks whether a full queue has room again. Returns when to look next.
+    /// Checks whether a full queue has space again. Returns the time until the next check, if one is needed.
     pub fn watch(&mut self) -> Option<Duration> {
         if self.holds_output() {
             self.is_full = self.waiting().is_ok_and(|waiting| waiting >= self.config.limit);
@@ -151,7 +156,7 @@ impl Queue {
         self.pending.clear();
     }
 
-    /// Begins a segment if the present one is long enough.
+    /// Starts a new segment if there is none or the current one is full.
     fn ensure_capacity(&mut self, beyond_limit: bool) -> io::Result<()> {
         // The limit is exceeded by two segments at most.
         let longest = (self.config.limit / 8).clamp(16 << 10, 1 << 20);
@@ -168,19 +173,19 @@ impl Queue {
         Ok(())
     }
 
-    /// Bytes that are not sent yet. The oldest segment does not count, because most of it may be.
+    /// Returns the backlog in bytes, excluding the oldest segment, which may be mostly forwarded already.
     fn waiting(&self) -> io::Result<u64> {
         let all = segments(&self.config.dir)?;
         all.get(1).map_or(Ok(0), |second| Ok(self.end(&all)? - second))
     }
 
-    /// The number of the next segment. It is a new one even if the newest segment is empty.
+    /// Returns the next segment number, which is unique even if the newest segment is empty.
     fn end(&self, all: &[u64]) -> io::Result<u64> {
         let Some(newest) = all.last() else { return Ok(0) };
         Ok(newest + segment(&self.config.dir, *newest).metadata()?.len() + 1)
     }
 
-    /// Returns how many of the pending lines are written whole.
+    /// Appends the buffered lines and returns how many were written completely.
     fn append(&mut self) -> u64 {
         let Some((file, length)) = &mut self.present else { return 0 };
         let mut note = Vec::new();
@@ -196,14 +201,15 @@ impl Queue {
             self.unreported_drops = 0;
             file.write_all(&self.pending)
         });
-        // A full FIFO has been rung already. After a failure the daemon removes what is left of the segment.
+        // A full FIFO means that a wakeup is already pending. Wake the daemon after a failure too, so that it
+        // removes the partial segment.
         let _ = self.wakeup.as_ref().map(|mut bell| bell.write(&[0]));
         let before = *length + note.len() as u64;
         if written.is_ok() {
             *length = before + self.pending.len() as u64;
             return self.lines;
         }
-        // An empty segment serves the next try. Otherwise a full disk would get a new file for each.
+        // Reuse an empty segment, or every retry on a full disk would create another file.
         let now = file.metadata().map(|data| data.len()).ok();
         self.present.take_if(|_| now != Some(0));
         let kept = usize::try_from(now.unwrap_or(0).saturating_sub(before)).ok();
@@ -219,7 +225,8 @@ fn whole_records(mut bytes: &[u8]) -> u64 {
     count
 }
 
-/// The first record and what follows it, if it is whole.
+/// Splits off the first record and returns its header, its payload and the remaining bytes. Returns `None` if
+/// the record is truncated or corrupt.
 pub fn record(bytes: &[u8]) -> Option<(Header, &[u8], &[u8])> {
     let (header, rest) = bytes.split_first_chunk::<HEADER_LEN>()?;
     let header = Header::decode(header)?;

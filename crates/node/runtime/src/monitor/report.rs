@@ -1,4 +1,5 @@
-//! A monitor's reports: one JSON line for each step on its standard output, and `exit.json` at the end.
+//! Reports from the monitor to the engine: one JSON line on stdout per lifecycle step, and `exit.json` on
+//! exit.
 
 use std::path::{Path, PathBuf};
 
@@ -7,58 +8,60 @@ use serde::{Deserialize, Serialize};
 use super::{EXIT_FILE, Failure};
 use crate::error::LEASE_EXPIRED;
 
-/// A line that the monitor writes to its standard output.
+/// A status line that the monitor writes to stdout.
 ///
-/// Container: `created`, and after the start order `started`. Exec: `started` with the process id. Each may
-/// be `failed` instead.
+/// The monitor reports `created`, then `started` after the start command. For an exec, `started` includes the
+/// PID. Either step may report `failed` instead.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Report {
-    /// The container exists and waits for the start order.
+    /// The container has been created and is waiting for the start command.
     Created {
-        /// Its init process, in the monitor's pid namespace.
+        /// PID of the init process in the monitor's PID namespace.
         pid: i32,
     },
-    /// The process runs.
+    /// The process is running.
     Started {
-        /// Present for an exec.
+        /// PID of the process. Set only for an exec.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pid: Option<i32>,
     },
-    /// Nothing runs and nothing is left.
+    /// Creation or start failed, and the monitor has cleaned up.
     Failed(Failure),
 }
 
-/// The line that says that the configuration is there, on the standard input of a monitor that was started before.
+/// Line sent to the stdin of a monitor started with `--early` once its configuration has been written.
 pub const CONFIGURED: &str = "configured\n";
-/// The line that orders the start, on the monitor's standard input.
+/// Line sent to the monitor's stdin to start the process.
 pub const START_COMMAND: &str = "start\n";
 
-/// How a container or an exec ended.
+/// The exit status of a container or exec.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitStatus {
-    /// Exit code; 128 + signal if a signal ended it.
+    /// Exit code, or 128 plus the signal number if the process was killed by a signal.
     pub exit_code: i32,
-    /// The signal.
+    /// The signal that killed the process, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<i32>,
-    /// The kernel killed a process in it because memory ran out.
+    /// Whether the OOM killer killed any process in the container.
     #[serde(default)]
     pub oom_killed: bool,
-    /// RFC 3339 with nanoseconds.
+    /// Start time in RFC 3339 format with nanoseconds.
     pub started_at: String,
-    /// RFC 3339 with nanoseconds.
+    /// Exit time in RFC 3339 format with nanoseconds.
     pub finished_at: String,
-    /// Log lines that could not be written (disk full).
+    /// Number of log lines that could not be written, for example because the disk was full.
     #[serde(default)]
     pub dropped_log_lines: u64,
-    /// Lines for a receiver that were dropped at the end, when there was no room even to note that in the queue.
+    /// Number of lines dropped from the forwarding queue whose loss could not be recorded in the queue
+    /// itself.
     #[serde(default, rename = "untold_log_lines")]
     pub unreported_log_lines: u64,
-    /// Why the end could not be handled properly, such as a failed clean-up.
+    /// Error from a failed start, an expired lease or a failed cleanup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Read it with [`ExitStatus::has_lost_lease`].
+    /// Whether the node's lease expired. Use [`ExitStatus::has_lost_lease`], which also handles older
+    /// monitors.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lease_expired: bool,
 }
@@ -67,38 +70,44 @@ pub struct ExitStatus {
 #[derive(Debug, thiserror::Error)]
 pub enum ExitStatusError {
     /// The file cannot be read.
-    #[error("read exit status {path}")]
+    #[error("failed to read exit status {path}")]
     Read {
-        /// The file.
+        /// Path of the exit status file.
         path: PathBuf,
-        /// Why not.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// The file is not an exit status.
-    #[error("parse exit status {path}")]
+    /// The file does not contain a valid exit status.
+    #[error("failed to parse exit status {path}")]
     Parse {
-        /// The file.
+        /// Path of the exit status file.
         path: PathBuf,
-        /// Why not.
+        /// The underlying JSON error.
         #[source]
         source: serde_json::Error,
     },
 }
 
-/// Whether an error says that the lease has run out. The previous release wrote only this text, and no field.
+/// Returns whether an error message reports an expired lease. The previous release had no `lease_expired`
+/// field and wrote only the message.
 pub fn mentions_lost_lease(error: &str) -> bool {
     error.ends_with(LEASE_EXPIRED)
 }
 
 impl ExitStatus {
-    /// Whether it was killed, or could not start, because its lease had run out.
+    /// Returns whether the container was killed or failed to start because the lease expired.
     pub fn has_lost_lease(&self) -> bool {
         // Monitors of the previous release outlive an upgrade.
         self.lease_expired || self.error.as_deref().is_some_and(mentions_lost_lease)
     }
 
-    /// Reads the exit status from a monitor's folder; none while it runs (or if its monitor was killed).
+    /// Reads `exit.json` from a monitor directory. Returns `None` if the process is still running or its
+    /// monitor was killed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file exists but is unreadable or malformed.
     pub fn read(dir: &Path) -> Result<Option<ExitStatus>, ExitStatusError> {
         let path = dir.join(EXIT_FILE);
         match std::fs::read(&path) {
@@ -112,14 +121,18 @@ impl ExitStatus {
 }
 
 impl Report {
-    /// The line, with its newline.
+    /// Serializes the report as a newline-terminated JSON line.
     pub fn to_line(&self) -> String {
         let mut line = serde_json::to_string(self).unwrap_or_else(|_| "{}".to_owned());
         line.push('\n');
         line
     }
 
-    /// Reads a line.
+    /// Parses one line of a monitor's output.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the line is not a valid JSON report.
     pub fn from_line(line: &str) -> Result<Report, serde_json::Error> {
         serde_json::from_str(line.trim_end())
     }

@@ -1,7 +1,8 @@
-//! The rotation of a log's files: `path` becomes `path.1`, that becomes `path.2`, and the oldest is removed.
+//! Log rotation: `path` becomes `path.1`, `path.1` becomes `path.2`, and the oldest file is deleted.
 //!
-//! The engine replaces `path.N` by `path.N.gz` later, so that the monitor neither has a compressor nor waits for one. Both
-//! hold a [`RotationLock`] while they change names. Nobody waits for it: a monitor that does not get it rotates one line later.
+//! The engine later compresses `path.N` to `path.N.gz`, which keeps compression out of the monitor. Both hold
+//! a [`RotationLock`] while renaming files. The lock is non-blocking: if it is held, the monitor retries on
+//! the next line.
 
 use std::{
     fs::{self, File},
@@ -11,16 +12,16 @@ use std::{
 
 use rustix::fs::{FlockOperation, flock};
 
-/// The form of a rotated file.
+/// Compression state of a rotated file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
-    /// As the monitor wrote it.
+    /// Uncompressed, as written by the monitor.
     Plain,
     /// Compressed with gzip.
     Packed,
 }
 
-/// The name of a log's file. The newest has the number 0.
+/// Returns the path of log file `number`, where 0 is the current file.
 pub fn name(path: &Path, number: u32, form: Form) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     if number > 0 {
@@ -32,12 +33,17 @@ pub fn name(path: &Path, number: u32, form: Form) -> PathBuf {
     name.into()
 }
 
-/// The right to change the names of a log: a lock on its folder, which ends with its process.
+/// An exclusive flock(2) on the log directory, required to rename log files. It is released if its holder
+/// dies.
 #[derive(Debug)]
 pub struct RotationLock(File);
 
 impl RotationLock {
-    /// Takes the turn; `None` if somebody else has it.
+    /// Tries to lock the log at `path`. Returns `None` if the lock is already held.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log directory cannot be opened or does not support locking.
     pub fn take(path: &Path) -> io::Result<Option<RotationLock>> {
         let dir = File::open(path.parent().unwrap_or(Path::new("/")))?;
         match flock(&dir, FlockOperation::NonBlockingLockExclusive) {
@@ -47,14 +53,18 @@ impl RotationLock {
         }
     }
 
-    /// Moves each file to the next number, the oldest first. With the next newest one, there are `max_file` at most.
+    /// Shifts each file to the next number, keeping at most `max_file` files including the new current one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an existing file cannot be renamed or deleted.
     pub fn rotate(&self, path: &Path, max_file: u32) -> io::Result<()> {
         let last = max_file.saturating_sub(1);
         for number in (0..=last).rev() {
             for form in [Form::Plain, Form::Packed] {
                 let old = name(path, number, form);
                 let done = match number == last {
-                    // Removed, not emptied, so that its readers can finish.
+                    // Unlink rather than truncate, so that current readers can finish.
                     true => fs::remove_file(old),
                     false => fs::rename(old, name(path, number + 1, form)),
                 };
@@ -69,7 +79,7 @@ impl RotationLock {
 
 impl Drop for RotationLock {
     fn drop(&mut self) {
-        // To close is not enough: a child that was forked just now has the descriptor, too.
+        // Unlock explicitly, because a recently forked child may share the file descriptor.
         let _ = flock(&self.0, FlockOperation::Unlock);
     }
 }

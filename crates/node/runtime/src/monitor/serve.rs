@@ -1,8 +1,9 @@
-//! The life of a monitor: make, wait for the order, serve, report the end.
+//! The monitor's event loop: creates the process, waits for the start command, relays I/O and reports the
+//! exit status.
 //!
 //! ```text
-//! make ──► created ──(start)──► running ──(process ends)──► drained ──► exit.json ──► cleaned up ──► told
-//!   │          └──(orders end)──► undone
+//! create ──► created ──(start)──► running ──(exit)──► drained ──► exit.json ──► cleaned up ──► reported
+//!   │           └──(EOF on stdin)──► rolled back
 //!   └──► failed
 //! ```
 
@@ -36,40 +37,41 @@ use crate::{
     init, start_socket,
 };
 
-/// How readily the kernel kills a monitor when memory runs out: later than its container, sooner than the
-/// host's own processes.
+/// The monitor's `oom_score_adj`, chosen so that it is killed after its container but before critical host
+/// processes.
 const OOM_SCORE: i32 = -500;
 
-/// Bytes of one read.
+/// Size of the read buffer in bytes.
 const CHUNK: usize = 16 * 1024;
 
-/// The most bytes that a stream can hold when its writer ends: the size of the largest pipe (pipe(7),
+/// Maximum bytes to drain from a stream after exit, equal to the largest pipe capacity (pipe(7),
 /// pipe-max-size).
 const MAX_DRAIN_BYTES: usize = 1 << 20;
 
-/// How long the output of an exec's remaining children is read: as long as dockerd does it.
+/// How long to keep reading output from an exec's surviving children. Matches dockerd.
 const EXEC_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whether a monitor finds its configuration when it starts.
+/// Whether the monitor's configuration exists at startup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
-    /// Yes.
+    /// `monitor.json` has already been written.
     Configured,
-    /// The engine writes it meanwhile, and says when it is there.
+    /// The engine writes `monitor.json` while the monitor starts, and signals completion on stdin.
     Early,
 }
 
-/// Runs the monitor of a folder; returns its exit code.
+/// Runs the monitor configured in `dir` and returns its exit code.
 pub fn run(dir: &Path, start: Start) -> Result<i32> {
-    // The parent may already have made it a leader.
+    // Fails harmlessly if this process is already a group leader.
     let _ = rustix::process::setsid();
-    process::become_subreaper().context(|| "become sub-reaper".to_owned())?;
-    // The signal is blocked, not ignored, because other runtimes would pass "ignored" on to the container.
+    process::become_subreaper().context(|| "become a subreaper".to_owned())?;
+    // Block these signals rather than ignore them, because external runtimes would pass SIG_IGN on to the
+    // container.
     let signals = SignalFd::new(&[libc::SIGCHLD, libc::SIGHUP, libc::SIGINT, libc::SIGTERM])
-        .context(|| "take signals over".to_owned())?;
+        .context(|| "set up signal handling".to_owned())?;
     let listener = listen(dir)?;
     if start == Start::Early && read_line() != CONFIGURED.as_bytes() {
-        // The engine has changed its mind, or is gone.
+        // The engine canceled the operation or exited.
         return Ok(0);
     }
     let config = read_config(dir)?;
@@ -81,8 +83,7 @@ pub fn run(dir: &Path, start: Start) -> Result<i32> {
             return Ok(1);
         }
     };
-    // The container's own score was set with its process. Without the right to do this, the monitor keeps its
-    // old one.
+    // The container already has its own score. Lowering ours requires privileges, so ignore failures.
     let _ = init::set_oom_score(std::process::id().cast_signed(), OOM_SCORE);
     report(&Report::Created { pid: target.pid() });
     let log = Log::open(&config);
@@ -114,7 +115,8 @@ fn read_config(dir: &Path) -> Result<MonitorConfig> {
     serde_json::from_slice(&bytes).map_err(|source| Error::State { path, source })
 }
 
-/// The next line of the engine; empty if there will be none. The engine writes the one after it only when it got an answer.
+/// Reads the next command line from the engine, or nothing at EOF. One read is enough, because the engine
+/// waits for a reply before sending more.
 fn read_line() -> Vec<u8> {
     let mut buffer = [0_u8; 64];
     let length = rustix::io::read(rustix::stdio::stdin(), &mut buffer).unwrap_or(0);
@@ -122,18 +124,18 @@ fn read_line() -> Vec<u8> {
 }
 
 fn listen(dir: &Path) -> Result<OwnedFd> {
-    // One left by a monitor that was killed.
+    // Remove a stale socket left by a killed monitor.
     let _ = std::fs::remove_file(dir.join(ATTACH_SOCKET));
     let umask = rustix::process::umask(Mode::from_raw_mode(0o177));
     let listener = start_socket::listen_in(dir, ATTACH_SOCKET, SocketType::STREAM, SocketFlags::NONBLOCK);
     rustix::process::umask(umask);
-    listener.context(|| format!("listen at {}", dir.join(ATTACH_SOCKET).display()))
+    listener.context(|| format!("listen on {}", dir.join(ATTACH_SOCKET).display()))
 }
 
 fn report(report: &Report) {
     let line = report.to_line();
     let mut rest = line.as_bytes();
-    // If the engine is gone, it reads exit.json later.
+    // Ignore write errors: a restarted engine reads exit.json instead.
     while let Ok(length @ 1..) = rustix::io::write(rustix::stdio::stdout(), rest) {
         rest = &rest[length..];
         if rest.is_empty() {
@@ -142,11 +144,11 @@ fn report(report: &Report) {
     }
 }
 
-/// Points standard input and output to /dev/null, so that the engine sees end of file.
+/// Redirects stdin and stdout to /dev/null so that the engine sees EOF.
 fn leave_engine() {
     if let Ok(null) = rustix::fs::open("/dev/null", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty()) {
         for number in 0..2 {
-            // A descriptor that stays open only keeps a pipe alive.
+            // On failure, the pipe merely stays open.
             let _ = process::place_fd(null.as_fd(), number);
         }
     }
@@ -156,11 +158,11 @@ fn leave_engine() {
 enum Phase {
     Created,
     Running,
-    /// It was killed, because the lease has run out.
+    /// The container was killed because the lease expired.
     Fenced,
 }
 
-/// What an event is about.
+/// The source of a poll event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Source {
     Signals,
@@ -185,7 +187,7 @@ struct Monitor {
     stdin_owner: Option<ClientId>,
     phase: Phase,
     ended: Option<Termination>,
-    /// Until when an exec that has ended stays for the output of its children.
+    /// Deadline for reading output from an exited exec's children.
     drain_deadline: Option<Instant>,
     started_at: String,
     buffer: Vec<u8>,
@@ -217,20 +219,22 @@ impl Monitor {
         }
     }
 
-    /// Kills a container whose lease has run out. Returns when to look again.
+    /// Kills the container if the lease has expired. Returns the time until the next check.
     fn watch_lease(&mut self) -> Option<Duration> {
         let left = self.lease.as_mut().filter(|_| self.phase == Phase::Running)?.left();
         if left.is_none() {
             self.phase = Phase::Fenced;
-            // It is not reaped yet, so the number is still its own. Its end is noticed like any other.
+            // The process has not been reaped, so its PID cannot have been reused. The exit is handled as
+            // usual.
             let _ =
                 Pid::from_raw(self.target.pid()).map(|pid| rustix::process::kill_process(pid, Signal::KILL));
         }
         left
     }
 
-    /// Whether remaining children of an exec may still write: those of `program &` and `> >(tee log)` outlive
-    /// their shell by a moment. A container's processes end with the first one.
+    /// Returns whether to keep reading output from an exec's children. With `program &` or `> >(tee log)`,
+    /// they briefly outlive their shell. Containers need no grace period, because their processes die with
+    /// init.
     fn is_draining(&mut self) -> bool {
         if !self.target.is_exec() || self.streams.outputs.is_empty() {
             return false;
@@ -272,7 +276,7 @@ impl Monitor {
         watch.wait(pause).context(|| "wait for events".to_owned())
     }
 
-    /// Handles one event. An exit code ends the monitor.
+    /// Handles one event. Returns an exit code if the monitor should exit.
     fn handle_event(&mut self, source: Source, flags: PollFlags) -> Result<Option<i32>> {
         match source {
             Source::Signals => self.reap()?,
@@ -281,8 +285,7 @@ impl Monitor {
             Source::Input => self.streams.input.flush(),
             Source::Output(index) => {
                 if self.pass_output(index) == Read::End {
-                    // It is closed below, after all events of this round, because the numbers must not shift
-                    // before.
+                    // Defer removal until all events in this batch are handled, so that indices stay valid.
                     self.streams.outputs[index].ended = true;
                 }
             }
@@ -299,7 +302,8 @@ impl Monitor {
         Ok(None)
     }
 
-    /// Reaps everything that has ended: the subject, and the processes that it has left to the sub-reaper.
+    /// Reaps all exited children, including orphans adopted as subreaper, and records the target's exit
+    /// status.
     fn reap(&mut self) -> Result<()> {
         while let Some(signal) = self.signals.next().context(|| "read signals".to_owned())? {
             if signal != libc::SIGCHLD {
@@ -316,7 +320,7 @@ impl Monitor {
         Ok(())
     }
 
-    /// Reads the start order. If none comes, everything is undone.
+    /// Reads the start command and starts the process. On EOF or any other input, kills it and cleans up.
     fn read_start_command(&mut self) -> Result<Option<i32>> {
         if !read_line().starts_with(START_COMMAND.as_bytes()) {
             self.target.kill();
@@ -345,7 +349,8 @@ impl Monitor {
         }
     }
 
-    /// Messages that were sent before the order count before the start.
+    /// Accepts pending clients and handles their frames, so that earlier subscriptions take effect before a
+    /// start or exit.
     fn read_all_clients(&mut self) {
         self.clients.accept(self.listener.as_fd());
         let ids: Vec<ClientId> = self.clients.iter().map(|client| client.id).collect();
@@ -379,7 +384,7 @@ impl Monitor {
         self.report_exit(&status);
     }
 
-    /// Reads once from a stream of the container and passes it on.
+    /// Reads once from an output stream and forwards the data to the log and clients.
     fn pass_output(&mut self, index: usize) -> Read {
         let mut buffer = std::mem::take(&mut self.buffer);
         let output = &self.streams.outputs[index];
@@ -399,7 +404,7 @@ impl Monitor {
         let Some(client) = self.clients.iter_mut().find(|client| client.id == id) else { return };
         client.flush();
         let frames = client.receive();
-        // The end of a client's data ends the input that the client owns. The client still gets output.
+        // A half-close ends the client's stdin, but the client still receives output.
         let ended = client.ended;
         for frame in frames {
             match frame.kind {
@@ -433,8 +438,7 @@ impl Monitor {
         }
     }
 
-    /// A client that wants the log's files is no longer an ordinary client. Without a log its connection
-    /// ends.
+    /// Turns an attach client into a log follower. Closes the connection if there is no log.
     fn hand_to_log(&mut self, id: ClientId) {
         if let (Some(socket), Some(log)) = (self.clients.take(id), &mut self.log) {
             log.follow(socket);
@@ -454,11 +458,10 @@ impl Monitor {
         self.streams.outputs.retain(|output| !output.ended);
     }
 
-    /// Drains, remembers, cleans up, tells.
+    /// Drains the output, saves the exit status, cleans up and notifies clients.
     fn finish(&mut self, ended: Termination) {
-        // All processes of the container end with the first, so all their output is there and no more can
-        // come. A process that lives on (in a shared pid namespace, or started by an exec) is not waited for,
-        // however much it writes.
+        // A container's processes die with init, so their output is already in the pipes. Bound the drain,
+        // because a survivor (in a shared PID namespace, or started by an exec) could write forever.
         for index in 0..self.streams.outputs.len() {
             let mut left = MAX_DRAIN_BYTES;
             while left > 0
@@ -491,7 +494,7 @@ impl Monitor {
         }
         if self.phase == Phase::Created {
             let reason =
-                format!("the first process ended before its start, with exit code {}", status.exit_code);
+                format!("the init process exited with code {} before it was started", status.exit_code);
             report(&Report::Failed(Failure::new(reason, 125)));
         }
         self.report_exit(&status);
@@ -500,28 +503,27 @@ impl Monitor {
     fn remember(&self, status: &ExitStatus) {
         let path = self.dir.join(EXIT_FILE);
         let written = serde_json::to_vec(status).map_err(std::io::Error::from);
-        // An engine that listens puts the end into its own records.
+        // A connected engine persists the exit status itself, so the fsync can be skipped.
         let is_heard = self.clients.iter().next().is_some();
         let write = if is_heard { atomic_file::write } else { atomic_file::write_durably };
         if let Err(error) = written.and_then(|bytes| write(&path, &bytes)) {
-            // The clients still get their frames. The rest can only go to monitor.log.
-            eprintln!("gantry-runtime: write {}: {error}", path.display());
+            // Clients still receive the exit frame. The error can only be logged to monitor.log.
+            eprintln!("gantry-runtime: failed to write {}: {error}", path.display());
         }
     }
 
     fn report_exit(&mut self, status: &ExitStatus) {
-        // New clients are refused from now on, because the remaining time belongs to those that still read. A
-        // client that connected just now also waits for the end.
+        // Reject new connections, but accept those already queued, since they also expect the exit frame.
         let _ = rustix::net::shutdown(&self.listener, rustix::net::Shutdown::Both);
         self.read_all_clients();
         let payload = serde_json::to_vec(status).unwrap_or_default();
         self.clients.broadcast(FrameKind::Exit, &payload);
-        // After an error of poll there is nothing left to wait with.
+        // If poll fails, there is no way to keep waiting.
         let _ = self.clients.flush_all();
     }
 }
 
-/// Descriptors to wait for, each with its meaning.
+/// A poll set that tags each file descriptor with its source.
 #[derive(Default)]
 struct Watch<'a> {
     sources: Vec<Source>,

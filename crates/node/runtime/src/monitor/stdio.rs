@@ -15,10 +15,10 @@ use rustix::{
 use super::frame::FrameKind;
 use crate::{error, error::Context, null, plan::Stdio};
 
-/// If more input than this is queued, clients wait too.
+/// Bytes of buffered stdin at which the monitor stops reading from clients.
 const INPUT_LIMIT: usize = 64 * 1024;
 
-/// What the monitor writes to the container.
+/// Buffered writer for the container's stdin.
 #[derive(Debug, Default)]
 pub struct Input {
     fd: Option<OwnedFd>,
@@ -28,7 +28,7 @@ pub struct Input {
 }
 
 impl Input {
-    /// Queues data. If the input is not open, it is dropped.
+    /// Queues data, or discards it if stdin is closed.
     pub fn push(&mut self, bytes: &[u8]) {
         if self.fd.is_some() && !self.closing {
             self.waiting.extend_from_slice(bytes);
@@ -36,7 +36,8 @@ impl Input {
         }
     }
 
-    /// Ends the input after the queued data. A terminal has no end of input of its own.
+    /// Closes stdin after the queued data has been written. Does nothing for a terminal, which cannot be
+    /// half-closed.
     pub fn close(&mut self) {
         if !self.terminal {
             self.closing = true;
@@ -44,14 +45,14 @@ impl Input {
         }
     }
 
-    /// Writes what waits, as far as it goes.
+    /// Writes as much queued data as possible without blocking.
     pub fn flush(&mut self) {
         while let (Some(fd), false) = (&self.fd, self.waiting.is_empty()) {
             match rustix::io::write(fd, &self.waiting) {
                 Ok(length) => drop(self.waiting.drain(..length)),
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => break,
-                // Nobody reads any more.
+                // The container has closed its stdin.
                 Err(_) => {
                     self.fd = None;
                     self.waiting.clear();
@@ -66,60 +67,60 @@ impl Input {
         }
     }
 
-    /// The descriptor, if data is queued for it.
+    /// Returns the file descriptor to poll for writing, if data is queued.
     pub fn wants_to_write(&self) -> Option<BorrowedFd<'_>> {
         self.fd.as_ref().filter(|_| !self.waiting.is_empty()).map(AsFd::as_fd)
     }
 
-    /// Whether clients must wait.
+    /// Returns whether the buffer is full, so that reading from clients must pause.
     pub fn is_full(&self) -> bool {
         self.waiting.len() >= INPUT_LIMIT
     }
 }
 
-/// What the monitor reads from the container.
+/// The read end of the container's stdout or stderr.
 #[derive(Debug)]
 pub struct Output {
-    /// The descriptor.
+    /// Non-blocking pipe or PTY master.
     pub fd: OwnedFd,
-    /// Which stream.
+    /// Frame type used for this stream's data.
     pub kind: FrameKind,
-    /// Nothing more will come.
+    /// Whether the stream has reached EOF.
     pub ended: bool,
 }
 
 /// The result of one read.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Read {
-    /// So many bytes.
+    /// The number of bytes read.
     Data(usize),
-    /// Nothing just now.
+    /// No data is available yet.
     Nothing,
-    /// The end.
+    /// The stream has reached EOF.
     End,
 }
 
 impl Output {
-    /// Reads once.
+    /// Performs one non-blocking read.
     pub fn read(&self, buffer: &mut [u8]) -> Read {
         match rustix::io::read(&self.fd, buffer) {
             Ok(0) => Read::End,
             Ok(length) => Read::Data(length),
             Err(Errno::AGAIN | Errno::INTR) => Read::Nothing,
-            // The master of a terminal answers EIO when the last slave was closed.
+            // A PTY master returns EIO once the last slave has been closed.
             Err(_) => Read::End,
         }
     }
 }
 
-/// Both sides of the streams.
+/// The monitor's ends of all standard streams.
 #[derive(Debug)]
 pub struct Streams {
-    /// To the container.
+    /// The container's stdin.
     pub input: Input,
-    /// From the container.
+    /// The container's open output streams.
     pub outputs: Vec<Output>,
-    /// The terminal, for its size.
+    /// PTY master, kept for resizing.
     pub terminal: Option<OwnedFd>,
 }
 
@@ -129,7 +130,7 @@ fn nonblocking(fd: &OwnedFd) -> io::Result<()> {
 }
 
 impl Streams {
-    /// Streams without a terminal, and the container's ends of them.
+    /// Creates stdio pipes and returns the monitor's and the container's ends.
     pub fn pipes(open_stdin: bool) -> error::Result<(Streams, Stdio)> {
         let words = || "create pipes".to_owned();
         let (stdin, writer) = if open_stdin {
@@ -151,12 +152,12 @@ impl Streams {
         Ok((Streams { input, outputs, terminal: None }, Stdio::Given([stdin, stdout, stderr])))
     }
 
-    /// Streams that a terminal will be joined to.
+    /// Creates empty streams, to be connected to a PTY later.
     pub fn without_pipes() -> Streams {
         Streams { input: Input::default(), outputs: Vec::new(), terminal: None }
     }
 
-    /// Joins the master of the container's terminal.
+    /// Connects the streams to the container's PTY master.
     pub fn join_terminal(&mut self, master: OwnedFd, open_stdin: bool) -> io::Result<()> {
         nonblocking(&master)?;
         if open_stdin {
@@ -170,7 +171,7 @@ impl Streams {
     /// Changes the terminal's size, if there is a terminal.
     pub fn resize(&self, rows: u16, columns: u16) {
         if let Some(terminal) = &self.terminal {
-            // A terminal that is gone has no size.
+            // The PTY may already be closed.
             let _ = terminal::resize(terminal, rows, columns);
         }
     }

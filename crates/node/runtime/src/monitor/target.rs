@@ -1,4 +1,4 @@
-//! The subject of a monitor: a container or an exec, of this runtime or of another.
+//! The process that a monitor supervises: a container or exec, run by the built-in or an external runtime.
 
 use std::{
     os::fd::{AsFd, OwnedFd},
@@ -23,48 +23,48 @@ use crate::{
     state::{Owner, Store},
 };
 
-/// The subject, by who made it.
+/// A supervised container or exec.
 pub enum Target {
-    /// A container of this runtime.
+    /// A container run by the built-in runtime.
     Container {
-        /// Where its state is.
+        /// Store that holds the container's state.
         store: Store,
-        /// What was made.
+        /// Handle to the container.
         created: Box<CreatedContainer>,
-        /// Its hooks.
+        /// Lifecycle hooks, kept until the poststart hooks have run.
         hooks: Option<Hooks>,
     },
-    /// An exec of this runtime.
+    /// An exec run by the built-in runtime.
     Exec(Box<ExecProcess>),
-    /// A container of another runtime.
+    /// A container run by an external runtime.
     ExternalContainer {
-        /// The runtime.
+        /// The runtime that created the container.
         runtime: External,
-        /// The container.
+        /// Container ID.
         id: String,
-        /// Its first process.
+        /// PID of the init process.
         pid: i32,
-        /// Its cgroup, for the memory killer's count.
+        /// The container's cgroup, used to detect OOM kills.
         group: Option<Cgroup>,
-        /// What the monitor has mounted.
+        /// Rootfs mount point that the monitor must unmount, if any.
         mounted: Option<PathBuf>,
     },
-    /// An exec of another runtime; it exists only from the start on.
+    /// An exec run by an external runtime. The process does not exist until it is started.
     ExternalExec {
-        /// The runtime.
+        /// The runtime that manages the container.
         runtime: External,
-        /// The container.
+        /// ID of the target container.
         container: String,
-        /// OCI process document.
+        /// Path of the OCI process JSON file.
         process: PathBuf,
-        /// The container's ends of the streams, until the start.
+        /// The process's ends of the standard streams, held until it starts.
         stdio: Option<Stdio>,
-        /// The process; 0 before the start.
+        /// PID of the process, or 0 before it starts.
         pid: i32,
     },
 }
 
-/// Makes the subject with its streams, up to the start order.
+/// Creates the target and its streams, ready to be started.
 pub fn make(config: &MonitorConfig, dir: &Path) -> Result<(Target, Streams)> {
     let (mut streams, stdio) = if config.terminal {
         (Streams::without_pipes(), Stdio::Terminal)
@@ -104,7 +104,7 @@ pub fn make(config: &MonitorConfig, dir: &Path) -> Result<(Target, Streams)> {
 }
 
 fn join_terminal(streams: &mut Streams, master: OwnedFd, config: &MonitorConfig) -> Result<()> {
-    streams.join_terminal(master, config.open_stdin).context(|| "join the terminal".to_owned())?;
+    streams.join_terminal(master, config.open_stdin).context(|| "attach to the terminal".to_owned())?;
     if let Some((rows, columns)) = config.console_size.filter(|size| *size != (0, 0)) {
         streams.resize(rows, columns);
     }
@@ -121,7 +121,7 @@ fn own_container(
     stdio: Stdio,
 ) -> CreateResult {
     let mut spec = Spec::load(bundle)?;
-    // The monitor's own score is lower than a container's should be.
+    // Do not let the container inherit the monitor's lower OOM score.
     if let Some(process) = spec.process.as_mut() {
         process.oom_score_adj = process.oom_score_adj.or(Some(0));
     }
@@ -136,7 +136,7 @@ fn own_container(
         inherited: InheritedFds::sockets(config.sockets),
         keyring: Keyring::New,
         no_pivot: false,
-        // Without the monitor, nobody would watch the lease.
+        // Without the monitor, nothing would enforce the lease.
         dies_with_parent: config.lease.is_some(),
         manager: CgroupManager::Files,
     };
@@ -172,12 +172,12 @@ fn own_exec(
     Ok((Target::Exec(Box::new(entered)), terminal))
 }
 
-/// Programs open their streams again as /dev/stdout. A user namespace can't take the pipes over, because it lacks their
-/// owner. They have no path, so nobody else reaches them.
+/// Makes the stdio pipes world-accessible so that processes in a user namespace can reopen /dev/stdout. They
+/// cannot chown the pipes, whose owner is unmapped. This is safe because the pipes are anonymous.
 fn open_to_shifted_users(spec: &Spec, stdio: &Stdio) -> Result<()> {
     let is_shifted = spec.linux.as_ref().is_some_and(|linux| !linux.uid_mappings.is_empty());
     let (true, Stdio::Given(streams)) = (is_shifted, stdio) else { return Ok(()) };
-    let words = || "open the pipes to the container's users".to_owned();
+    let words = || "set permissions on the stdio pipes".to_owned();
     for stream in streams {
         if FileType::from_raw_mode(rustix::fs::fstat(stream).context(words)?.st_mode) == FileType::Fifo {
             rustix::fs::fchmod(stream, Mode::from_raw_mode(0o666)).context(words)?;
@@ -200,7 +200,7 @@ fn external_container(
             Ok((Target::ExternalContainer { runtime, id: id.to_owned(), pid, group, mounted }, terminal))
         }
         Err(error) => {
-            // The first failure matters more than failures of the clean-up.
+            // Ignore cleanup errors so that the original error is reported.
             let _ = runtime.delete(id);
             if let Some(path) = mounted {
                 let _ = mount::unmount(&path);
@@ -210,7 +210,7 @@ fn external_container(
     }
 }
 
-/// Mounts the overlay where the other runtime expects the root file system.
+/// Mounts the overlay at the bundle's rootfs path for an external runtime.
 fn mount_at(bundle: &Path, overlay: &Overlay) -> Result<PathBuf> {
     let spec = Spec::load(bundle)?;
     let path = crate::plan::rootfs_path(bundle, &spec)?;
@@ -224,7 +224,7 @@ fn mount_at(bundle: &Path, overlay: &Overlay) -> Result<PathBuf> {
 }
 
 impl Target {
-    /// Its process; 0 when it does not exist yet.
+    /// Returns the PID, or 0 if the process does not exist yet.
     pub fn pid(&self) -> i32 {
         match self {
             Target::Container { created, .. } => created.child.pid,
@@ -233,12 +233,12 @@ impl Target {
         }
     }
 
-    /// Whether it is an exec.
+    /// Returns whether the target is an exec.
     pub fn is_exec(&self) -> bool {
         matches!(self, Target::Exec(_) | Target::ExternalExec { .. })
     }
 
-    /// Lets the program run.
+    /// Starts the target's command.
     pub fn start(&mut self, streams: &mut Streams, config: &MonitorConfig) -> Result<()> {
         match self {
             Target::Container { store, created, hooks } => {
@@ -264,7 +264,7 @@ impl Target {
         }
     }
 
-    /// Whether the kernel killed a process in it because memory ran out.
+    /// Returns whether the OOM killer killed any process in the container. Always `false` for an exec.
     pub fn oom_killed(&self) -> bool {
         match self {
             Target::Container { created, .. } => created.group.oom_kills() > 0,
@@ -275,21 +275,20 @@ impl Target {
         }
     }
 
-    /// Kills and reaps its process.
+    /// Kills and reaps the process.
     pub fn kill(&self) {
         let pid = self.pid();
         if pid == 0 {
             return;
         }
         if let Ok(pidfd) = process::pidfd(pid) {
-            // It may have ended by itself; either way it is gone after the wait.
+            // The process may have already exited. The wait reaps it either way.
             let _ = process::signal(pidfd.as_fd(), libc::SIGKILL);
         }
         let _ = process::wait(pid, WaitMode::Block);
     }
 
-    /// Removes what is left of a container without processes. Continues after errors, and returns the first
-    /// one.
+    /// Releases a stopped container's resources. Attempts every step and returns the first error.
     pub fn clean_up(&self) -> Result<(), Error> {
         match self {
             Target::Container { store, created, .. } => {

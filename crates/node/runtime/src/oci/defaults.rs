@@ -2,7 +2,7 @@
 
 use super::{Capabilities, Device, DeviceRule, Mount, Namespace, NamespaceKind};
 
-/// Capabilities of an ordinary container.
+/// Docker's default capabilities.
 pub const CAPABILITIES: [&str; 14] = [
     "CAP_CHOWN",
     "CAP_DAC_OVERRIDE",
@@ -20,20 +20,20 @@ pub const CAPABILITIES: [&str; 14] = [
     "CAP_AUDIT_WRITE",
 ];
 
-/// Capabilities of an ordinary container as names.
+/// Returns [`CAPABILITIES`] as owned strings.
 pub fn capabilities() -> Vec<String> {
     CAPABILITIES.iter().map(|name| (*name).to_owned()).collect()
 }
 
-/// Every capability that this kernel knows and the caller has, as with `--privileged` and `--cap-add ALL`.
+/// Returns all capabilities in the caller's permitted set, for `--privileged` and `--cap-add ALL`.
 pub fn all_capabilities() -> Vec<String> {
     gantry_linux::capability::CapSet::permitted().iter().map(|cap| cap.name().to_owned()).collect()
 }
 
-/// The sets of a process with these capabilities, as Docker fills them: none is inheritable (CVE-2022-29162).
+/// Builds capability sets from `names` as Docker does, leaving the inheritable set empty (CVE-2022-29162).
 ///
-/// For a user other than root, the kernel clears the effective and permitted sets at setuid and exec, as
-/// Docker users expect.
+/// For non-root users, the kernel clears the effective and permitted sets on setuid and exec, as it does
+/// under Docker.
 pub fn capability_sets(names: &[String]) -> Capabilities {
     Capabilities {
         bounding: names.to_vec(),
@@ -44,7 +44,7 @@ pub fn capability_sets(names: &[String]) -> Capabilities {
     }
 }
 
-/// Paths that an ordinary container cannot see.
+/// Paths that Docker masks by default.
 pub const MASKED_PATHS: [&str; 11] = [
     "/proc/acpi",
     "/proc/asound",
@@ -59,7 +59,7 @@ pub const MASKED_PATHS: [&str; 11] = [
     "/sys/firmware",
 ];
 
-/// Paths that an ordinary container cannot see, including those of newer Docker versions.
+/// Returns [`MASKED_PATHS`] plus the paths added by newer Docker versions.
 pub fn masked_paths() -> Vec<String> {
     MASKED_PATHS
         .iter()
@@ -68,7 +68,7 @@ pub fn masked_paths() -> Vec<String> {
         .collect()
 }
 
-/// Paths that an ordinary container cannot change.
+/// Returns the paths that Docker makes read-only by default.
 pub fn readonly_paths() -> Vec<String> {
     ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"].map(str::to_owned).to_vec()
 }
@@ -83,7 +83,8 @@ fn mount(destination: &str, kind: &str, source: &str, options: &[&str]) -> Mount
     }
 }
 
-/// Mounts of an ordinary container: /proc, /dev, /dev/pts, /sys, /sys/fs/cgroup, /dev/mqueue, /dev/shm (64 MiB).
+/// Returns the default mounts: /proc, /dev, /dev/pts, /sys, /sys/fs/cgroup, /dev/mqueue and /dev/shm (64
+/// MiB).
 pub fn mounts() -> Vec<Mount> {
     vec![
         mount("/proc", "proc", "proc", &["nosuid", "noexec", "nodev"]),
@@ -101,8 +102,8 @@ pub fn mounts() -> Vec<Mount> {
     ]
 }
 
-/// Namespaces of an ordinary container. The caller adds a path to the network namespace, and cgroup or user
-/// namespaces.
+/// Returns the default namespaces. The caller sets the network namespace path and adds any cgroup or user
+/// namespace.
 pub fn namespaces() -> Vec<Namespace> {
     [NamespaceKind::Mount, NamespaceKind::Network, NamespaceKind::Uts, NamespaceKind::Pid, NamespaceKind::Ipc]
         .map(|kind| Namespace { kind, path: None })
@@ -121,7 +122,7 @@ fn device(path: &str, major: i64, minor: i64) -> Device {
     }
 }
 
-/// Device nodes that every container has.
+/// Returns the device nodes that every container has.
 pub fn devices() -> Vec<Device> {
     vec![
         device("/dev/null", 1, 3),
@@ -133,7 +134,7 @@ pub fn devices() -> Vec<Device> {
     ]
 }
 
-/// The default mounts that the configuration does not replace, and those that it lists.
+/// Returns the default devices merged with `listed`, whose entries override defaults at the same path.
 pub fn devices_with(listed: &[Device]) -> impl Iterator<Item = Device> {
     let given = |path: &str| listed.iter().any(|device| device.path == path);
     devices().into_iter().filter(move |device| !given(&device.path)).chain(listed.iter().cloned())
@@ -143,24 +144,23 @@ fn rule(allow: bool, kind: Option<&str>, major: Option<i64>, minor: Option<i64>,
     DeviceRule { allow, kind: kind.map(str::to_owned), major, minor, access: Some(access.to_owned()) }
 }
 
-/// Device rules of an ordinary container: deny everything, then allow making nodes, then allow using the
-/// default devices.
+/// Returns the default device rules, which deny everything except mknod and access to the default devices.
 pub fn device_rules() -> Vec<DeviceRule> {
     let mut rules = vec![rule(false, None, None, None, "rwm")];
     rules.extend(runtime_device_rules());
     rules
 }
 
-/// Device rules of a privileged container.
+/// Returns the device rules for a privileged container, which allow everything.
 pub fn privileged_device_rules() -> Vec<DeviceRule> {
     vec![rule(true, None, None, None, "rwm")]
 }
 
-/// Rules that the runtime always adds after those of the configuration, as runc does.
+/// Returns the rules that are always appended to the spec's device rules, as in runc.
 pub fn runtime_device_rules() -> Vec<DeviceRule> {
     let mut rules = vec![rule(true, Some("c"), None, None, "m"), rule(true, Some("b"), None, None, "m")];
-    // /dev/{null,zero,full,random,urandom,tty,console,ptmx}, the pseudo-terminals, as
-    // Documentation/admin-guide/devices.txt numbers them.
+    // /dev/{null,zero,full,random,urandom,tty,console,ptmx} and PTYs. See
+    // Documentation/admin-guide/devices.txt.
     let numbers =
         [(1, Some(3)), (1, Some(5)), (1, Some(7)), (1, Some(8)), (1, Some(9)), (5, Some(0)), (5, Some(1))];
     rules.extend(numbers.iter().map(|(major, minor)| rule(true, Some("c"), Some(*major), *minor, "rwm")));

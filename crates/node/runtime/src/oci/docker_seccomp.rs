@@ -1,9 +1,8 @@
-//! Docker's default system call policy as a table: calls that every container may make, and calls that need a
-//! capability.
+//! Docker's default seccomp profile.
 
 use super::{Seccomp, SeccompAction, SyscallArg, SyscallOperator, SyscallRule};
 
-/// Calls that every container may make.
+/// System calls that are always allowed.
 const ALWAYS: &str = "accept accept4 access adjtimex alarm bind brk cachestat capget capset chdir chmod chown chown32 \
 clock_adjtime clock_adjtime64 clock_getres clock_getres_time64 clock_gettime clock_gettime64 clock_nanosleep \
 clock_nanosleep_time64 close close_range connect copy_file_range creat dup dup2 dup3 epoll_create epoll_create1 \
@@ -40,11 +39,11 @@ timerfd_gettime timerfd_gettime64 timerfd_settime timerfd_settime64 times tkill 
 uname unlink unlinkat uretprobe utime utimensat utimensat_time64 utimes vfork vmsplice wait4 waitid waitpid write \
 writev";
 
-/// Calls of one architecture. On others, unknown names are ignored.
+/// Architecture-specific system calls, which are ignored on other architectures.
 const BY_ARCHITECTURE: &str = "arm_fadvise64_64 arm_sync_file_range sync_file_range2 breakpoint cacheflush set_tls \
 arch_prctl modify_ldt s390_pci_mmio_read s390_pci_mmio_write s390_runtime_instr riscv_flush_icache";
 
-/// Calls that come with a capability.
+/// System calls that are allowed only with the given capability.
 const BY_CAPABILITY: [(&str, &str); 14] = [
     ("CAP_DAC_READ_SEARCH", "open_by_handle_at"),
     (
@@ -66,7 +65,8 @@ const BY_CAPABILITY: [(&str, &str); 14] = [
     ("CAP_PERFMON", "perf_event_open"),
 ];
 
-/// Harmless execution domains: Linux, 32 bit, UNAME26 and both, and the query for the present one.
+/// Allowed personality(2) values: PER_LINUX and PER_LINUX32, each with or without UNAME26, and the query
+/// value.
 const PERSONALITIES: [u64; 5] = [0x0, 0x0008, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
 /// Every CLONE_NEW* flag that clone(2) accepts. CLONE_NEWTIME is not among them.
@@ -78,7 +78,7 @@ const AF_VSOCK: u64 = 40;
 /// ENOSYS makes a C library fall back from clone3 to clone.
 const ENOSYS: u32 = 38;
 
-/// Docker's default filter for a container with these capabilities (names with `CAP_`).
+/// Returns Docker's default seccomp profile for a container with the given `CAP_*` capabilities.
 pub fn docker_seccomp(caps: &[String]) -> Seccomp {
     let has = |name: &str| caps.iter().any(|cap| cap == name);
     let mut syscalls = vec![allow(ALWAYS, Vec::new()), allow(BY_ARCHITECTURE, Vec::new())];

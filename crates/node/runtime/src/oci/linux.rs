@@ -1,4 +1,4 @@
-//! The Linux part of `config.json`: namespaces, devices, and everything else that only Linux has.
+//! The `linux` section of `config.json`.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -6,29 +6,30 @@ use serde::{Deserialize, Serialize};
 
 use super::{Resources, Seccomp};
 
-/// `linux` of a configuration.
+/// Linux-specific container configuration.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Linux {
-    /// Namespaces to make, or to join by path.
+    /// Namespaces to create or join.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<Namespace>,
-    /// User ids of the user namespace.
+    /// UID mappings for the user namespace.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub uid_mappings: Vec<IdMapping>,
-    /// Group ids of the user namespace.
+    /// GID mappings for the user namespace.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gid_mappings: Vec<IdMapping>,
-    /// Device nodes beside the default ones.
+    /// Device nodes to create in addition to the defaults.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<Device>,
-    /// Path in every cgroup hierarchy.
+    /// The container's cgroup path, used in every hierarchy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cgroups_path: Option<String>,
-    /// Limits.
+    /// Cgroup resource limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<Resources>,
-    /// Propagation of the root mount: `private`, `slave`, `shared`, `unbindable`, with `r` before for recursive.
+    /// Propagation of the root mount: `private`, `slave`, `shared` or `unbindable`. An `r` prefix makes it
+    /// recursive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rootfs_propagation: Option<String>,
     /// System call filter.
@@ -40,7 +41,7 @@ pub struct Linux {
     /// Offsets of a new time namespace, by clock: `monotonic`, `boottime`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub time_offsets: BTreeMap<String, TimeOffset>,
-    /// Network devices of the host that move into the container, by their names on the host.
+    /// Network devices to move into the container, keyed by their name on the host.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub net_devices: BTreeMap<String, NetDevice>,
     /// Paths hidden from the container.
@@ -55,40 +56,40 @@ pub struct Linux {
     /// Execution domain of the processes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub personality: Option<Personality>,
-    /// Memory nodes of the processes (1.3).
+    /// NUMA memory policy (added in spec 1.3).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_policy: Option<MemoryPolicy>,
-    /// Cache and memory bandwidth (resctrl).
+    /// Intel RDT cache and memory bandwidth allocation (resctrl).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub intel_rdt: Option<IntelRdt>,
 }
 
-/// One namespace.
+/// A namespace to create or join.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Namespace {
-    /// Which.
+    /// The namespace type.
     #[serde(rename = "type")]
     pub kind: NamespaceKind,
-    /// An existing one to join; absent for a new one.
+    /// Path of an existing namespace to join. If absent, a new one is created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<PathBuf>,
 }
 
-/// The kinds of namespaces.
+/// A Linux namespace type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NamespaceKind {
-    /// Process ids.
+    /// Process IDs.
     Pid,
     /// Network devices, addresses, routes, ports.
     Network,
-    /// Mounts.
+    /// The mount table.
     Mount,
     /// System V IPC and POSIX message queues.
     Ipc,
-    /// Host and domain name.
+    /// Hostname and domain name.
     Uts,
-    /// User and group ids, capabilities.
+    /// User IDs, group IDs and capabilities.
     User,
     /// Root of the cgroup tree.
     Cgroup,
@@ -96,13 +97,13 @@ pub enum NamespaceKind {
     Time,
 }
 
-/// How far a clock of the container is ahead of the host's.
+/// Offset of a container clock from the host's clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TimeOffset {
-    /// Seconds.
+    /// Whole seconds of the offset.
     pub secs: i64,
-    /// Nanoseconds beside.
+    /// Nanoseconds added to `secs`.
     pub nanosecs: u32,
 }
 
@@ -110,30 +111,30 @@ pub struct TimeOffset {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetDevice {
-    /// Its name in the container; none or empty keeps the present name.
+    /// Interface name in the container. Empty keeps the name used on the host.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
 }
 
-/// A range of ids of a user namespace.
+/// Maps a range of container UIDs or GIDs to host IDs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct IdMapping {
-    /// First id inside.
+    /// First ID in the container.
     #[serde(rename = "containerID")]
     pub container_id: u32,
-    /// First id outside.
+    /// First ID on the host.
     #[serde(rename = "hostID")]
     pub host_id: u32,
-    /// How many.
+    /// Number of IDs in the range.
     pub size: u32,
 }
 
-/// One device node.
+/// A device node to create in the container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Device {
-    /// `c`, `b`, `u` or `p`.
+    /// Device type: `c` or `u` (character), `b` (block) or `p` (FIFO).
     #[serde(rename = "type")]
     pub kind: String,
     /// Path in the container.
@@ -144,13 +145,13 @@ pub struct Device {
     /// Minor number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub minor: Option<i64>,
-    /// Permissions.
+    /// Permission bits. Defaults to 0666.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file_mode: Option<u32>,
-    /// Owner.
+    /// Owner UID. Defaults to 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uid: Option<u32>,
-    /// Group.
+    /// Owner GID. Defaults to 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gid: Option<u32>,
 }
@@ -161,7 +162,7 @@ pub struct Device {
 pub struct Personality {
     /// `LINUX` or `LINUX32`.
     pub domain: String,
-    /// None is defined yet.
+    /// Additional flags. The spec does not define any yet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub flags: Vec<String>,
 }
@@ -170,33 +171,34 @@ pub struct Personality {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MemoryPolicy {
-    /// `MPOL_BIND` and so on.
+    /// Policy mode, such as `MPOL_BIND`.
     pub mode: String,
-    /// Nodes, as `0-3,7`.
+    /// NUMA node list, such as `0-3,7`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub nodes: String,
-    /// `MPOL_F_STATIC_NODES` and so on.
+    /// Mode flags, such as `MPOL_F_STATIC_NODES`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub flags: Vec<String>,
 }
 
-/// A group of resctrl (Documentation/filesystems/resctrl.rst).
+/// Intel RDT settings for a resctrl group (Documentation/filesystems/resctrl.rst).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct IntelRdt {
-    /// Its name; by default the container's.
+    /// Name of the resctrl group. Defaults to the container ID.
     #[serde(rename = "closID", skip_serializing_if = "Option::is_none")]
     pub clos_id: Option<String>,
-    /// Lines of `schemata` (1.3), written before the two below.
+    /// Lines for the `schemata` file, written after the L3 cache and memory bandwidth schemas (added in spec
+    /// 1.3).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub schemata: Vec<String>,
-    /// Line of the level 3 cache.
+    /// L3 cache allocation schema.
     #[serde(rename = "l3CacheSchema", skip_serializing_if = "Option::is_none")]
     pub l3_cache_schema: Option<String>,
-    /// Line of the memory bandwidth.
+    /// Memory bandwidth allocation schema.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mem_bw_schema: Option<String>,
-    /// Make a monitoring group (1.3).
+    /// Whether to create a monitoring group (added in spec 1.3).
     #[serde(skip_serializing_if = "super::is_false")]
     pub enable_monitoring: bool,
 }

@@ -1,4 +1,4 @@
-//! `process` of a configuration: the program, its identity, capabilities, limits and scheduling.
+//! The `process` section of `config.json`: command, user, capabilities, limits and scheduling.
 
 use std::path::Path;
 
@@ -10,17 +10,17 @@ use super::{DocumentError, is_false};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Process {
-    /// Whether it gets a pseudo-terminal.
+    /// Whether to allocate a pseudo-terminal.
     #[serde(skip_serializing_if = "is_false")]
     pub terminal: bool,
     /// Initial size of the terminal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub console_size: Option<ConsoleSize>,
-    /// Who runs it.
+    /// The user that the process runs as.
     pub user: User,
     /// Command line; the first element names the program.
     pub args: Vec<String>,
-    /// Environment, `NAME=value`.
+    /// Environment variables as `NAME=value`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
     /// Working directory, absolute inside the container.
@@ -34,10 +34,10 @@ pub struct Process {
     /// Whether `PR_SET_NO_NEW_PRIVS` is set.
     #[serde(skip_serializing_if = "is_false")]
     pub no_new_privileges: bool,
-    /// AppArmor profile that applies from the exec on.
+    /// AppArmor profile, applied at execve(2).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub apparmor_profile: Option<String>,
-    /// SELinux label that applies from the exec on.
+    /// SELinux label, applied at execve(2).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selinux_label: Option<String>,
     /// Value for `/proc/self/oom_score_adj`.
@@ -49,25 +49,29 @@ pub struct Process {
     /// CPU scheduling of the process.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scheduler: Option<Scheduler>,
-    /// CPUs of a process that `exec` runs.
+    /// CPU affinity, for exec processes only.
     #[serde(rename = "execCPUAffinity", skip_serializing_if = "Option::is_none")]
     pub exec_cpu_affinity: Option<CpuAffinity>,
 }
 
-/// CPUs of an exec, as `0-3,7`.
+/// CPU affinity of an exec process, as CPU lists such as `0-3,7`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CpuAffinity {
-    /// Until it is in the container's cgroups.
+    /// Affinity before the process joins the container's cgroups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub initial: Option<String>,
-    /// From then on.
+    /// Affinity after the process has joined the container's cgroups.
     #[serde(rename = "final", skip_serializing_if = "Option::is_none")]
     pub last: Option<String>,
 }
 
 impl Process {
-    /// Reads a process document, as `exec --process` takes it.
+    /// Reads the process JSON file passed to `exec --process`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is missing, unreadable or malformed.
     pub fn load(path: &Path) -> Result<Process, DocumentError> {
         super::read_document(path)
     }
@@ -77,9 +81,9 @@ impl Process {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ConsoleSize {
-    /// Rows.
+    /// Number of rows.
     pub height: u16,
-    /// Columns.
+    /// Number of columns.
     pub width: u16,
 }
 
@@ -87,9 +91,9 @@ pub struct ConsoleSize {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct User {
-    /// User id inside the container.
+    /// UID in the container.
     pub uid: u32,
-    /// Group id inside the container.
+    /// GID in the container.
     pub gid: u32,
     /// File mode creation mask.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -99,32 +103,32 @@ pub struct User {
     pub additional_gids: Vec<u32>,
 }
 
-/// The five capability sets; names with `CAP_`.
+/// The five capability sets, as lists of `CAP_*` names.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Capabilities {
-    /// Upper limit of what an exec can gain.
+    /// Upper bound on the capabilities gained through execve(2).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bounding: Vec<String>,
-    /// In force.
+    /// Capabilities used for permission checks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub effective: Vec<String>,
-    /// Inherited through an exec of files that have them.
+    /// Capabilities retained when executing a file that also marks them inheritable.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub inheritable: Vec<String>,
-    /// May be put in force.
+    /// Capabilities that the process may make effective.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub permitted: Vec<String>,
-    /// Kept through an exec of ordinary files by a user other than root.
+    /// Capabilities that a non-root user retains when executing unprivileged files.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ambient: Vec<String>,
 }
 
-/// One resource limit.
+/// A process resource limit (setrlimit(2)).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rlimit {
-    /// `RLIMIT_NOFILE` and so on.
+    /// Resource name, such as `RLIMIT_NOFILE`.
     #[serde(rename = "type")]
     pub kind: String,
     /// Soft limit; `u64::MAX` is infinity.
@@ -153,7 +157,7 @@ pub struct Scheduler {
     pub nice: i32,
     /// Static priority for `SCHED_FIFO` and `SCHED_RR`.
     pub priority: i32,
-    /// `SCHED_FLAG_RESET_ON_FORK` and so on.
+    /// Scheduling flags, such as `SCHED_FLAG_RESET_ON_FORK`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub flags: Vec<String>,
     /// `SCHED_DEADLINE` runtime in nanoseconds.

@@ -1,4 +1,4 @@
-//! `linux.resources` of a configuration, and the document that `update` reads.
+//! The `linux.resources` section of `config.json`, which is also the input of `update`.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +11,19 @@ pub struct Resources {
     /// Device rules, in order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<DeviceRule>,
-    /// Memory.
+    /// Memory and swap limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<Memory>,
     /// CPU time and CPU sets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu: Option<Cpu>,
-    /// Number of processes.
+    /// Limit on the number of processes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pids: Option<Pids>,
-    /// Block devices.
+    /// Block I/O weights and rate limits.
     #[serde(rename = "blockIO", skip_serializing_if = "Option::is_none")]
     pub block_io: Option<BlockIo>,
-    /// Huge pages.
+    /// Huge page limits for each page size.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hugepage_limits: Vec<HugepageLimit>,
     /// Network class and priorities (cgroup v1).
@@ -32,27 +32,27 @@ pub struct Resources {
     /// RDMA handles and objects by device.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub rdma: BTreeMap<String, Rdma>,
-    /// Files of cgroup v2, written as they are.
+    /// Raw cgroup v2 settings, keyed by file name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unified: BTreeMap<String, String>,
 }
 
-/// One device rule.
+/// A rule that allows or denies access to devices.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeviceRule {
-    /// Allow or deny.
+    /// Whether the rule allows access rather than denying it.
     pub allow: bool,
     /// `a` (all), `c` or `b`; absent for all.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// Major number; absent for every one.
+    /// Major number. If absent, matches any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub major: Option<i64>,
-    /// Minor number; absent for every one.
+    /// Minor number. If absent, matches any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub minor: Option<i64>,
-    /// Letters of `rwm`; absent for all.
+    /// Any combination of `r` (read), `w` (write) and `m` (mknod). Defaults to all three.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access: Option<String>,
 }
@@ -67,25 +67,25 @@ pub struct Memory {
     /// Soft limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reservation: Option<i64>,
-    /// Limit of memory and swap together.
+    /// Combined limit for memory and swap.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub swap: Option<i64>,
-    /// Old kernel memory limit; ignored as runc ignores it.
+    /// Deprecated kernel memory limit. Ignored, as in runc.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kernel: Option<i64>,
-    /// Old limit of TCP buffers; cgroup v1 only.
+    /// Deprecated TCP buffer memory limit (cgroup v1 only).
     #[serde(rename = "kernelTCP", skip_serializing_if = "Option::is_none")]
     pub kernel_tcp: Option<i64>,
-    /// 0 to 100; cgroup v1 only.
+    /// Swappiness from 0 to 100 (cgroup v1 only).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub swappiness: Option<u64>,
-    /// Pause instead of killing; cgroup v1 only.
+    /// Whether to pause processes instead of killing them when out of memory (cgroup v1 only).
     #[serde(rename = "disableOOMKiller", skip_serializing_if = "Option::is_none")]
     pub disable_oom_killer: Option<bool>,
-    /// Account for the hierarchy below; cgroup v1 only.
+    /// Whether to enable hierarchical accounting (cgroup v1 only).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub use_hierarchy: Option<bool>,
-    /// Refuse an update to less than what is in use.
+    /// Whether to reject an update that sets the limit below current usage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check_before_update: Option<bool>,
 }
@@ -97,63 +97,63 @@ pub struct Cpu {
     /// Relative weight, 2 to 262144.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shares: Option<u64>,
-    /// Microseconds of CPU in one period; -1 is no limit.
+    /// CPU time per period in microseconds, or -1 for unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota: Option<i64>,
-    /// Microseconds that may be saved up.
+    /// Unused quota that may accumulate for bursts, in microseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub burst: Option<u64>,
     /// Length of the period in microseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub period: Option<u64>,
-    /// Real-time microseconds in one period.
+    /// Real-time CPU time per period, in microseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub realtime_runtime: Option<i64>,
-    /// Length of the real-time period.
+    /// Length of the real-time period in microseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub realtime_period: Option<u64>,
-    /// CPUs, as `0-3,7`.
+    /// Allowed CPUs, such as `0-3,7`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpus: Option<String>,
-    /// Memory nodes, as `0-1`.
+    /// Allowed NUMA nodes, such as `0-1`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mems: Option<String>,
-    /// 1 for SCHED_IDLE behaviour of the group.
+    /// Set to 1 to schedule the cgroup as `SCHED_IDLE`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle: Option<i64>,
 }
 
-/// Limit of processes.
+/// Settings for the pids controller.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Pids {
-    /// How many; 0 or less is no limit.
+    /// Maximum number of processes. Zero or less means unlimited.
     pub limit: i64,
 }
 
-/// Limits of block devices.
+/// Block I/O weights and rate limits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BlockIo {
     /// Relative weight, 10 to 1000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub weight: Option<u16>,
-    /// Weight against the inner cgroups; cgroup v1 only.
+    /// Weight of the cgroup's own tasks relative to its child cgroups (cgroup v1 only).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leaf_weight: Option<u16>,
     /// Weights by device.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub weight_device: Vec<WeightDevice>,
-    /// Bytes read in a second by device.
+    /// Per-device read limits in bytes per second.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub throttle_read_bps_device: Vec<ThrottleDevice>,
-    /// Bytes written in a second by device.
+    /// Per-device write limits in bytes per second.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub throttle_write_bps_device: Vec<ThrottleDevice>,
-    /// Read operations in a second by device.
+    /// Per-device read limits in operations per second.
     #[serde(rename = "throttleReadIOPSDevice", skip_serializing_if = "Vec::is_empty")]
     pub throttle_read_iops_device: Vec<ThrottleDevice>,
-    /// Write operations in a second by device.
+    /// Per-device write limits in operations per second.
     #[serde(rename = "throttleWriteIOPSDevice", skip_serializing_if = "Vec::is_empty")]
     pub throttle_write_iops_device: Vec<ThrottleDevice>,
 }
@@ -166,7 +166,7 @@ pub struct WeightDevice {
     pub major: i64,
     /// Minor number.
     pub minor: i64,
-    /// Weight.
+    /// Relative I/O weight on this device.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub weight: Option<u16>,
     /// Leaf weight; cgroup v1 only.
@@ -174,7 +174,7 @@ pub struct WeightDevice {
     pub leaf_weight: Option<u16>,
 }
 
-/// Rate of one device.
+/// An I/O rate limit for one device.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ThrottleDevice {
@@ -182,17 +182,17 @@ pub struct ThrottleDevice {
     pub major: i64,
     /// Minor number.
     pub minor: i64,
-    /// Per second.
+    /// Maximum bytes or operations per second.
     pub rate: u64,
 }
 
-/// Limit of huge pages of one size.
+/// A huge page limit for one page size.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HugepageLimit {
-    /// `2MB`, `1GB`.
+    /// Page size, such as `2MB` or `1GB`.
     pub page_size: String,
-    /// Bytes.
+    /// Maximum usage in bytes.
     pub limit: u64,
 }
 
@@ -200,7 +200,7 @@ pub struct HugepageLimit {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NetworkLimits {
-    /// net_cls class id.
+    /// Class ID for the net_cls controller.
     #[serde(rename = "classID", skip_serializing_if = "Option::is_none")]
     pub class_id: Option<u32>,
     /// net_prio priorities by interface.
@@ -212,9 +212,9 @@ pub struct NetworkLimits {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct InterfacePriority {
-    /// Interface.
+    /// Network interface name.
     pub name: String,
-    /// Priority.
+    /// Priority of the container's traffic on the interface.
     pub priority: u32,
 }
 
@@ -222,10 +222,10 @@ pub struct InterfacePriority {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Rdma {
-    /// HCA handles.
+    /// Maximum number of HCA handles.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hca_handles: Option<u32>,
-    /// HCA objects.
+    /// Maximum number of HCA objects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hca_objects: Option<u32>,
 }

@@ -1,4 +1,4 @@
-//! `linux.seccomp` of a configuration.
+//! The `linux.seccomp` section of `config.json`.
 
 use std::path::PathBuf;
 
@@ -8,32 +8,32 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Seccomp {
-    /// What happens to a call that no rule names.
+    /// Action for system calls that match no rule.
     pub default_action: SeccompAction,
     /// Errno of the default action.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default_errno_ret: Option<u32>,
-    /// `SCMP_ARCH_X86_64` and so on; none means the native one.
+    /// Architectures such as `SCMP_ARCH_X86_64`. The native one is always included.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub architectures: Vec<String>,
-    /// `SECCOMP_FILTER_FLAG_LOG` and so on. If absent, the runtime chooses.
+    /// Filter flags such as `SECCOMP_FILTER_FLAG_LOG`. If absent, the runtime's default applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub flags: Option<Vec<String>>,
-    /// Socket that gets the notify descriptor.
+    /// Path of the seccomp agent's socket, which receives the listener file descriptor.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listener_path: Option<PathBuf>,
-    /// Free text for the listener.
+    /// Opaque data passed to the seccomp agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listener_metadata: Option<String>,
-    /// Rules.
+    /// Rules for individual system calls.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub syscalls: Vec<SyscallRule>,
 }
 
-/// What a filter does with a call.
+/// The action that a seccomp filter takes on a system call.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SeccompAction {
-    /// Old name of killing the thread.
+    /// Legacy alias for `KillThread`.
     #[serde(rename = "SCMP_ACT_KILL")]
     Kill,
     /// Kill the process.
@@ -49,16 +49,16 @@ pub enum SeccompAction {
     #[default]
     #[serde(rename = "SCMP_ACT_ERRNO")]
     Errno,
-    /// Tell a tracer.
+    /// Notify a ptrace(2) tracer.
     #[serde(rename = "SCMP_ACT_TRACE")]
     Trace,
-    /// Let through.
+    /// Allow the system call.
     #[serde(rename = "SCMP_ACT_ALLOW")]
     Allow,
-    /// Let through and log.
+    /// Allow and log the system call.
     #[serde(rename = "SCMP_ACT_LOG")]
     Log,
-    /// Ask the listener.
+    /// Forward the system call to the seccomp agent.
     #[serde(rename = "SCMP_ACT_NOTIFY")]
     Notify,
 }
@@ -69,12 +69,13 @@ pub enum SeccompAction {
 pub struct SyscallRule {
     /// Names of system calls; unknown ones are ignored.
     pub names: Vec<String>,
-    /// What happens.
+    /// Action to take when the rule matches.
     pub action: SeccompAction,
-    /// Errno or trace number.
+    /// The errno to return, or the value passed to the tracer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub errno_ret: Option<u32>,
-    /// Conditions. All must hold, but several on one argument are alternatives.
+    /// Argument conditions. They are ANDed, unless an argument appears more than once, in which case they are
+    /// ORed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub args: Vec<SyscallArg>,
 }
@@ -83,36 +84,36 @@ pub struct SyscallRule {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SyscallArg {
-    /// Which argument, 0 to 5.
+    /// Argument index, from 0 to 5.
     pub index: u32,
     /// Value to compare with; the mask of a masked comparison.
     pub value: u64,
-    /// Second value of a masked comparison.
+    /// Expected result of a masked comparison.
     #[serde(default)]
     pub value_two: u64,
-    /// How to compare.
+    /// The comparison operator.
     pub op: SyscallOperator,
 }
 
-/// Comparisons of arguments.
+/// A comparison operator for system call arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyscallOperator {
     /// Not equal.
     #[serde(rename = "SCMP_CMP_NE")]
     NotEqual,
-    /// Less.
+    /// Less than.
     #[serde(rename = "SCMP_CMP_LT")]
     Less,
-    /// Less or equal.
+    /// Less than or equal.
     #[serde(rename = "SCMP_CMP_LE")]
     LessOrEqual,
-    /// Equal.
+    /// Equal to the value.
     #[serde(rename = "SCMP_CMP_EQ")]
     Equal,
-    /// Greater or equal.
+    /// Greater than or equal.
     #[serde(rename = "SCMP_CMP_GE")]
     GreaterOrEqual,
-    /// Greater.
+    /// Greater than.
     #[serde(rename = "SCMP_CMP_GT")]
     Greater,
     /// `argument & value == value_two`.

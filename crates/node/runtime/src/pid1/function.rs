@@ -1,5 +1,5 @@
-//! What the first process does for functions (`gantry_model::function`): it holds the socket to which calls come, or waits for
-//! the variables of its call.
+//! PID 1 modes for functions (`gantry_model::function`): holding the listening socket, or waiting for an
+//! invocation's environment.
 
 use gantry_linux::process::{self, SignalFd};
 use gantry_linux::socket;
@@ -12,14 +12,14 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt;
 
-/// How many calls wait until the daemon takes them.
+/// Maximum number of connections waiting for the daemon to accept them.
 const BACKLOG: i32 = 4096;
 const BUFFER: usize = 16 << 10;
 
-/// Listens at a port until it is told to stop. The node's daemon takes the calls from the socket. Meanwhile the input is copied
-/// to the standard error, where the log is.
+/// Holds a listening socket on `port` until a termination signal arrives. The node's daemon accepts the
+/// connections. Stdin is copied to stderr so that it appears in the log.
 pub fn hold(port: u16) -> io::Result<()> {
-    // It comes first, so that its number is free.
+    // Create the socket first, while `LISTEN_FD` is still free.
     let _socket = listen(port)?;
     let signals = SignalFd::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGQUIT])?;
     let (mut has_input, mut buffer) = (true, [0; BUFFER]);
@@ -40,13 +40,13 @@ pub fn hold(port: u16) -> io::Result<()> {
         if has_news {
             let count = rustix::io::read(stdin, &mut buffer)?;
             has_input = count > 0;
-            // Nobody may read it.
+            // Stderr may have no reader.
             let _ = io::stderr().write_all(&buffer[..count]);
         }
     }
 }
 
-/// A socket that listens on all addresses, under the number at which the daemon looks for it.
+/// Listens on all addresses and duplicates the socket to `LISTEN_FD`, where the daemon expects it.
 fn listen(port: u16) -> io::Result<OwnedFd> {
     let socket = socket::bound_to_all(SocketType::STREAM, port)?;
     net::listen(&socket, BACKLOG)?;
@@ -54,7 +54,8 @@ fn listen(port: u16) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Reads the variables of a call. Not a byte more is taken, because the rest belongs to the program. `None`: nobody calls.
+/// Reads an invocation's environment from stdin, leaving all later input for the command. Returns `None` if
+/// stdin is closed without an invocation.
 pub fn variables() -> io::Result<Option<Vec<(OsString, OsString)>>> {
     let mut input = Unbuffered;
     let mut length = [0; 4];
@@ -64,7 +65,7 @@ pub fn variables() -> io::Result<Option<Vec<(OsString, OsString)>>> {
     input.read_exact(&mut length[1..])?;
     let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
     if length > MAX_ENV_BYTES {
-        return Err(io::Error::other("the variables of the call are too long"));
+        return Err(io::Error::other("the environment is too large"));
     }
     let mut text = vec![0; length];
     input.read_exact(&mut text)?;
@@ -76,7 +77,7 @@ pub fn variables() -> io::Result<Option<Vec<(OsString, OsString)>>> {
     Ok(Some(pairs.collect()))
 }
 
-/// The standard input, read only as far as asked.
+/// An unbuffered stdin reader that never reads ahead.
 struct Unbuffered;
 
 impl Read for Unbuffered {

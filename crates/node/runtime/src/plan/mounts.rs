@@ -1,5 +1,5 @@
-//! The mounts of a container with their sources, and its root file system. They are opened before the first
-//! process exists, so that nothing can be swapped afterwards.
+//! Plans the rootfs and mounts. Sources are opened before init is created, so they cannot be swapped
+//! afterward.
 
 use std::{
     os::fd::{AsFd, OwnedFd},
@@ -27,49 +27,54 @@ use crate::{
 pub struct Overlay {
     /// Read-only layers, topmost first; at least one.
     pub lower: Vec<PathBuf>,
-    /// Layer that takes the changes.
+    /// The writable layer.
     pub upper: PathBuf,
-    /// Empty folder on the same file system as `upper`.
+    /// Empty work directory on the same file system as `upper`.
     pub work: PathBuf,
-    /// Never synchronise to disk: for containers that are removed at their end.
+    /// Whether to skip syncing to disk, for containers that are removed on exit.
     #[serde(default)]
     pub volatile: bool,
 }
 
-/// Where the root file system comes from.
+/// The source of a container's root file system.
 #[derive(Debug)]
 pub enum RootSource {
-    /// A tree, cloned from the bundle.
+    /// A detached mount prepared by the runtime.
     Tree(DetachedMount),
-    /// Made by the first process.
+    /// An overlay for init to mount.
     Overlay(Overlay),
-    /// A folder that the first process clones, because an ordinary user's runtime has no right to do it.
+    /// A directory for init to bind-mount, because a rootless runtime lacks the privileges.
     Later(PathBuf),
-    /// The folder itself, for a container without a mount namespace.
+    /// A plain directory, for a container without a mount namespace.
     Dir(OwnedFd),
 }
 
 /// A mount with its source opened.
 #[derive(Debug)]
 pub struct PlannedMount {
-    /// Where.
+    /// Absolute path of the mount point in the container.
     pub destination: String,
     /// Type of the file system.
     pub kind: String,
-    /// Source as the configuration names it.
+    /// Source as written in the spec.
     pub source: String,
     /// Source of a bind mount on the host.
     pub path: PathBuf,
-    /// Its path in the root, if it is inside. It is looked up after the earlier mounts are made.
+    /// Source path relative to the rootfs, if it lies inside it. Resolved after the earlier mounts are
+    /// applied.
     pub inside: Option<PathBuf>,
-    /// Options.
+    /// Parsed mount options.
     pub options: Options,
-    /// The tree of a bind mount, and whether it is a folder.
+    /// The opened bind mount source and whether it is a directory.
     pub tree: Option<(DetachedMount, bool)>,
 }
 
 impl PlannedMount {
-    /// Clones the source of a bind mount, if that has not happened yet.
+    /// Opens the source of a bind mount, unless it is already open.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the source does not exist or the caller is not allowed to bind-mount it.
     pub fn open(&mut self) -> Result<()> {
         let (Kind::Bind(depth), None) = (self.options.kind, &self.tree) else { return Ok(()) };
         let words = || format!("mount {} to {}", self.source, self.destination);
@@ -80,7 +85,7 @@ impl PlannedMount {
     }
 }
 
-/// Decides about the root file system.
+/// Opens the root file system, or defers that to init.
 pub fn root_source(
     bundle: &Path,
     spec: &Spec,
@@ -88,7 +93,7 @@ pub fn root_source(
     namespaces: &NamespacePlan,
 ) -> Result<RootSource> {
     if let Some(overlay) = overlay {
-        // The first process of a user namespace may neither reach the layers nor map their ids.
+        // In a user namespace, init can neither access the layers nor map their IDs.
         return match namespaces.has_user() {
             true => mount_overlay(&overlay, spec).map(RootSource::Tree),
             false => Ok(RootSource::Overlay(overlay)),
@@ -115,7 +120,11 @@ pub fn root_source(
     }
 }
 
-/// Mounts the layers of a container, with its label, and with the owners that its id maps give them.
+/// Creates a detached overlay mount with the spec's SELinux label and ID mappings.
+///
+/// # Errors
+///
+/// Fails if the ID mappings are invalid or the kernel rejects the mount.
 pub fn mount_overlay(overlay: &Overlay, spec: &Spec) -> Result<DetachedMount> {
     let linux = spec.linux.as_ref();
     let label = linux.and_then(super::mount_label);
@@ -133,17 +142,21 @@ fn check_dir(path: &Path, kind: FileType) -> Result<()> {
     if kind.is_dir() {
         return Ok(());
     }
-    Err(config("root.path", &format!("{} is not a folder", path.display())))
+    Err(config("root.path", &format!("{} is not a directory", path.display())))
 }
 
-/// Whether the first process will have the right that the runtime lacks, in its own user namespace.
+/// Returns whether a denied bind mount can be retried by init inside its user namespace.
 fn is_for_later(error: &MountError, namespaces: &NamespacePlan) -> bool {
     let denied =
         matches!(error, MountError::Bind { source, .. } if source.raw_os_error() == Some(libc::EPERM));
     denied && namespaces.has_user()
 }
 
-/// The folder that `root.path` names.
+/// Resolves `root.path` against the bundle directory.
+///
+/// # Errors
+///
+/// Returns [`Error::Config`] if `root` or `root.path` is missing.
 pub fn rootfs_path(bundle: &Path, spec: &Spec) -> Result<PathBuf> {
     let root = spec.root.as_ref().ok_or_else(|| config("root", "is missing"))?;
     if root.path.as_os_str().is_empty() {
@@ -152,14 +165,14 @@ pub fn rootfs_path(bundle: &Path, spec: &Spec) -> Result<PathBuf> {
     Ok(bundle.join(&root.path))
 }
 
-/// Decides about all mounts.
+/// Validates the spec's mounts and opens their sources.
 pub fn plan(bundle: &Path, spec: &Spec, namespaces: &NamespacePlan) -> Result<Vec<PlannedMount>> {
     let mut maps = idmap::Cache::default();
     spec.mounts.iter().map(|mount| plan_one(bundle, spec, mount, namespaces, &mut maps)).collect()
 }
 
-/// Locks the trees that the runtime has cloned for a container with a user namespace. Trees that the first
-/// process clones inherit the locks from its mount namespace.
+/// Locks the mounts that the runtime opened for a container with a user namespace. Mounts that init opens
+/// inherit their locks from its mount namespace.
 pub fn lock(root: &mut RootSource, mounts: &mut [PlannedMount]) -> Result<()> {
     let mut trees: Vec<_> = mounts.iter_mut().filter_map(|mount| Some(&mut mount.tree.as_mut()?.0)).collect();
     if let RootSource::Tree(tree) = root {
@@ -181,7 +194,7 @@ fn plan_one(
         options.kind = Kind::Bind(Depth::This);
     }
     let source = mount.source.clone().unwrap_or_default();
-    // A relative destination counts from the root (config.md, "Mounts").
+    // A relative destination is resolved against `/` (config.md, "Mounts").
     let destination = match mount.destination.as_str() {
         "" => return Err(config("mounts", &format!("the mount of {source:?} has no destination"))),
         path if path.starts_with('/') => path.to_owned(),
@@ -191,7 +204,7 @@ fn plan_one(
     let path = bundle.join(&source);
     let maps_ids =
         options.map_ids.is_some() || !mount.uid_mappings.is_empty() || !mount.gid_mappings.is_empty();
-    // Ids can be mapped only here.
+    // Only the runtime can apply ID mappings, so these mounts cannot be deferred to init.
     let inside = if maps_ids { None } else { path_inside(bundle, spec, &path) };
     let mut planned = PlannedMount { destination, kind, source, path, inside, options, tree: None };
     match planned.open() {
@@ -203,7 +216,7 @@ fn plan_one(
     Ok(planned)
 }
 
-/// The rest of a path that leads into the root file system.
+/// Returns `path` relative to the rootfs, if it lies inside it.
 fn path_inside(bundle: &Path, spec: &Spec, path: &Path) -> Option<PathBuf> {
     // A container with the host's root also shares the host's mounts.
     let root = rootfs_path(bundle, spec).ok().filter(|root| root != Path::new("/"))?;
@@ -216,15 +229,16 @@ fn check_options(destination: &str, kind: &str, options: &Options) -> Result<()>
     if options.copy_up && (options.kind != Kind::New || kind != "tmpfs") {
         return Err(config("mounts", &format!("{destination}: tmpcopyup is for tmpfs only")));
     }
-    // The kernel would not even look at them.
+    // The kernel would silently ignore these options.
     if let (Kind::Bind(_), Some(word)) = (options.kind, options.parameters.first()) {
-        let problem = format!("{destination}: a bind mount has no file system option {word:?}");
+        let problem = format!("{destination}: file system option {word:?} is not valid for a bind mount");
         return Err(config("mounts", &problem));
     }
     Ok(())
 }
 
-/// Maps the ids of a mount whose tree is not visible yet. The kernel allows it only then (mount_setattr(2)).
+/// Applies ID mappings to a mount. The kernel allows this only while the mount is detached
+/// (mount_setattr(2)).
 fn map_ids(
     planned: &PlannedMount,
     mount: &oci::Mount,
@@ -232,16 +246,16 @@ fn map_ids(
     cache: &mut idmap::Cache,
 ) -> Result<()> {
     let own = !(mount.uid_mappings.is_empty() && mount.gid_mappings.is_empty());
-    // Maps without one of the options mean `idmap`, as in runc.
+    // As in runc, mappings imply `idmap` if neither `idmap` nor `ridmap` is set.
     let Some(depth) = planned.options.map_ids.or(own.then_some(Depth::This)) else { return Ok(()) };
     let refuse = |problem: &str| config("mounts", &format!("{}: {problem}", planned.destination));
     if !matches!(planned.options.kind, Kind::Bind(_)) {
-        return Err(refuse("ids can be mapped for bind mounts only"));
+        return Err(refuse("ID mappings are supported for bind mounts only"));
     }
     let Some((tree, _)) = &planned.tree else {
-        return Err(refuse("id-mapped mounts need more rights than an ordinary user has"));
+        return Err(refuse("an unprivileged user cannot create ID-mapped mounts"));
     };
-    let words = || format!("map the ids of {} at {}", planned.source, planned.destination);
+    let words = || format!("apply ID mappings to {} at {}", planned.source, planned.destination);
     let apply = |namespace: &OwnedFd| tree.map_ids(depth, namespace.as_fd()).context(words);
     if own {
         let maps = IdMaps::new("mounts", &mount.uid_mappings, &mount.gid_mappings)?;
@@ -250,6 +264,6 @@ fn map_ids(
     match (&namespaces.maps, namespaces.joined(Namespaces::USER)) {
         (Some(maps), _) => apply(cache.namespace_with(maps)?),
         (None, Some(joined)) => apply(&joined.fd),
-        (None, None) => Err(refuse("idmap without mappings needs a user namespace, whose mappings it takes")),
+        (None, None) => Err(refuse("idmap requires explicit mappings or a user namespace")),
     }
 }

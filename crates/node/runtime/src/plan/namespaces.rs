@@ -1,5 +1,4 @@
-//! The namespaces of a container: which ones are made, which are joined, and whether its first process can be
-//! cloned into them.
+//! Determines which namespaces to create and join, and whether init can be cloned into them directly.
 
 use std::{
     os::fd::OwnedFd,
@@ -16,36 +15,41 @@ use crate::{
     privilege::Privilege,
 };
 
-/// A namespace that is joined.
+/// An existing namespace for the container to join.
 #[derive(Debug)]
 pub struct JoinedNamespace {
-    /// Of which kind it is.
+    /// The namespace type.
     pub kind: Namespaces,
-    /// The namespace.
+    /// Open file descriptor for the namespace.
     pub fd: OwnedFd,
-    /// Where it was found, for messages.
+    /// Path from the spec, for error messages.
     pub path: PathBuf,
 }
 
-/// What is decided about namespaces.
+/// A container's validated namespace configuration.
 #[derive(Debug, Default)]
 pub struct NamespacePlan {
-    /// To make with the clone.
+    /// Namespaces to create when cloning init.
     pub new: Namespaces,
-    /// Whether the cgroup namespace is new. It is made when the cgroups are joined.
+    /// Whether to create a cgroup namespace, which happens after init has joined its cgroups.
     pub new_cgroup: bool,
-    /// To join.
+    /// Existing namespaces to join.
     pub join: Vec<JoinedNamespace>,
-    /// Kinds that the container does not share with the runtime.
+    /// Namespace types that the container does not share with the runtime.
     pub separate: Namespaces,
-    /// Maps of a new user namespace.
+    /// ID mappings, if a user namespace is created.
     pub maps: Option<IdMaps>,
     /// The content of `timens_offsets` for a new time namespace.
     pub time_offsets: String,
 }
 
 impl NamespacePlan {
-    /// Makes the plan, opens the namespaces to join, and refuses settings whose namespace is missing.
+    /// Validates the namespace configuration and opens the namespaces to join.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a type is listed twice, a path is not a namespace of its type, the ID mappings or time
+    /// offsets are invalid, or a required namespace is missing.
     pub fn from_spec(spec: &Spec, linux: &Linux) -> Result<NamespacePlan> {
         let mut plan = NamespacePlan::default();
         let mut seen = Namespaces::EMPTY;
@@ -83,7 +87,7 @@ impl NamespacePlan {
         if self.new.contains(Namespaces::USER) {
             self.maps = Some(IdMaps::new("linux", &linux.uid_mappings, &linux.gid_mappings)?);
         } else if given && !listed.contains(Namespaces::USER) {
-            return Err(config("linux.uidMappings", "id mappings need a user namespace"));
+            return Err(config("linux.uidMappings", "ID mappings need a user namespace"));
         }
         Ok(())
     }
@@ -92,20 +96,23 @@ impl NamespacePlan {
         for (clock, offset) in &linux.time_offsets {
             if !self.new.contains(Namespaces::TIME) {
                 let problem = if listed.contains(Namespaces::TIME) {
-                    "an existing time namespace has its own offsets"
+                    "cannot set offsets for an existing time namespace"
                 } else {
                     "offsets need a time namespace"
                 };
                 return Err(config("linux.timeOffsets", problem));
             }
-            // time_namespaces(7) has only these two clocks, and allows only nanoseconds below one second.
+            // time_namespaces(7) supports only these two clocks, and nanoseconds must be below one second.
             if !matches!(clock.as_str(), "monotonic" | "boottime") {
-                return Err(config("linux.timeOffsets", &format!("clock {clock:?} has no offset")));
+                return Err(config(
+                    "linux.timeOffsets",
+                    &format!("clock {clock:?} does not support offsets"),
+                ));
             }
             if offset.nanosecs >= 1_000_000_000 {
                 return Err(config(
                     "linux.timeOffsets",
-                    &format!("{} ns is no part of a second", offset.nanosecs),
+                    &format!("nanosecs {} must be less than one second", offset.nanosecs),
                 ));
             }
             self.time_offsets.push_str(&format!("{clock} {} {}\n", offset.secs, offset.nanosecs));
@@ -118,7 +125,7 @@ impl NamespacePlan {
         if !self.separate.contains(Namespaces::UTS) {
             let fields = [("hostname", given(&spec.hostname)), ("domainname", given(&spec.domainname))];
             if let Some((field, _)) = fields.iter().find(|(_, given)| *given) {
-                return Err(config(field, "a name needs a uts namespace that is not the host's"));
+                return Err(config(field, "requires a private UTS namespace"));
             }
         }
         if !self.separate.contains(Namespaces::MOUNT) {
@@ -133,28 +140,30 @@ impl NamespacePlan {
             }
         }
         if !linux.net_devices.is_empty() && !self.separate.contains(Namespaces::NETWORK) {
-            return Err(config("linux.netDevices", "network devices need a network namespace to move to"));
+            return Err(config("linux.netDevices", "network devices need a network namespace"));
         }
         if self.separate.contains(Namespaces::USER) || Privilege::current() != Privilege::User {
             return Ok(());
         }
-        Err(config("linux.namespaces", "a container of an ordinary user needs a user namespace"))
+        Err(config("linux.namespaces", "a rootless container needs a user namespace"))
     }
 
-    /// Whether the container has a user namespace that is not the runtime's.
+    /// Returns whether the container's user namespace differs from the runtime's.
     pub fn has_user(&self) -> bool {
         self.separate.contains(Namespaces::USER)
     }
 
-    /// Whether one of this kind is joined.
+    /// Returns the joined namespace of this type, if any.
     pub fn joined(&self, kind: Namespaces) -> Option<&JoinedNamespace> {
         self.join.iter().find(|joined| joined.kind == kind)
     }
 
-    /// Whether a stage is needed ([`crate::stage`]), because the runtime itself cannot clone the first
-    /// process. There are three reasons. A joined namespace may belong to another user namespace than the new
-    /// ones. The runtime could not return from a pid namespace. The offsets of a new time namespace must be
-    /// written before a process is in it (time_namespaces(7)).
+    /// Returns whether init must be created by an intermediate process ([`crate::stage`]). That is the case
+    /// when:
+    ///
+    /// - A joined namespace may be owned by a different user namespace than the new ones.
+    /// - The runtime lacks the privileges to return from a joined PID namespace.
+    /// - Time offsets must be written before any process enters the namespace (time_namespaces(7)).
     pub fn needs_stage(&self) -> bool {
         let cannot_return =
             || self.joined(Namespaces::PID).is_some() && Privilege::current() != Privilege::Root;
@@ -162,21 +171,25 @@ impl NamespacePlan {
     }
 }
 
-/// The path of a namespace to join; none for a new one.
+/// Returns the path of the namespace to join, or `None` if a new one is requested.
 pub fn path_of(namespace: &Namespace) -> Option<&Path> {
     namespace.path.as_deref().filter(|path| !path.as_os_str().is_empty())
 }
 
-/// An opened namespace to join. The runtime's own need not be joined; for the user namespace, the kernel
-/// would even refuse it.
+/// Opens the namespace to join. Returns `None` for a new namespace or one that the runtime is already in,
+/// since the kernel rejects rejoining the current user namespace.
+///
+/// # Errors
+///
+/// Fails if the path cannot be opened or is not a namespace of the expected type.
 pub fn joined(namespace: &Namespace) -> Result<Option<JoinedNamespace>> {
     let Some(path) = path_of(namespace) else { return Ok(None) };
     let (kind, fd) = (flag_of(namespace.kind), open(namespace.kind, path)?);
-    let own = is_own(kind, &fd).context(|| format!("examine namespace {}", path.display()))?;
+    let own = is_own(kind, &fd).context(|| format!("stat namespace {}", path.display()))?;
     Ok((!own).then(|| JoinedNamespace { kind, fd, path: path.to_owned() }))
 }
 
-/// Opens a namespace, and checks that it is of this kind.
+/// Opens a namespace and verifies its type.
 fn open(kind: NamespaceKind, path: &Path) -> Result<OwnedFd> {
     let name = name_of(kind);
     let fd = namespace::open(path).context(|| format!("open {name} namespace {}", path.display()))?;
@@ -185,10 +198,10 @@ fn open(kind: NamespaceKind, path: &Path) -> Result<OwnedFd> {
         return Ok(fd);
     }
     let what = match found.ok().and_then(Namespaces::file_name) {
-        Some(other) => format!("is a namespace of kind {other}"),
-        None => "is no namespace".to_owned(),
+        Some(other) => format!("has namespace type {other}"),
+        None => "is not a namespace".to_owned(),
     };
-    Err(config("linux.namespaces", &format!("{} for {name} {what}", path.display())))
+    Err(config("linux.namespaces", &format!("path {} for the {name} namespace {what}", path.display())))
 }
 
 fn is_own(kind: Namespaces, fd: &OwnedFd) -> std::io::Result<bool> {
@@ -196,7 +209,7 @@ fn is_own(kind: Namespaces, fd: &OwnedFd) -> std::io::Result<bool> {
     namespace::are_same(fd, &own)
 }
 
-/// The number of a kind.
+/// Returns the `CLONE_NEW*` flag for a namespace type.
 pub fn flag_of(kind: NamespaceKind) -> Namespaces {
     match kind {
         NamespaceKind::Pid => Namespaces::PID,
@@ -230,9 +243,9 @@ mod tests {
 
     #[test]
     fn what_needs_a_namespace_is_refused_without() {
-        assert!(refusal(r#"{"namespaces":[{"type":"mount"}]}"#).contains("hostname: a name needs a uts"));
+        assert!(refusal(r#"{"namespaces":[{"type":"mount"}]}"#).contains("hostname: requires a private UTS"));
         let own = r#"{"namespaces":[{"type":"mount"},{"type":"uts","path":"/proc/self/ns/uts"}]}"#;
-        assert!(refusal(own).contains("not the host's"));
+        assert!(refusal(own).contains("private UTS namespace"));
         let twice = r#"{"namespaces":[{"type":"uts"},{"type":"uts"}]}"#;
         assert!(refusal(twice).contains("uts is listed twice"));
         let masked = r#"{"namespaces":[{"type":"uts"}],"maskedPaths":["/x"]}"#;
@@ -250,8 +263,10 @@ mod tests {
     #[test]
     fn a_path_must_be_a_namespace_of_its_kind() {
         let with = |path: &str| format!(r#"{{"namespaces":[{{"type":"ipc","path":{path:?}}}]}}"#);
-        assert!(refusal(&with("/proc/self/ns/net")).contains("is a namespace of kind net"));
-        assert!(refusal(&with("/etc/passwd")).contains("/etc/passwd for ipc is no namespace"));
+        assert!(refusal(&with("/proc/self/ns/net")).contains("has namespace type net"));
+        assert!(
+            refusal(&with("/etc/passwd")).contains("/etc/passwd for the ipc namespace is not a namespace")
+        );
         assert!(refusal(&with("/nope")).contains("open ipc namespace /nope: No such file"));
     }
 
@@ -266,8 +281,8 @@ mod tests {
         assert_eq!(plan.time_offsets, "boottime 9 0\nmonotonic -5 7\n");
         assert!(plan.needs_stage());
         assert!(refusal(&with("", r#"{"monotonic":{"secs":1}}"#)).contains("need a time namespace"));
-        assert!(refusal(&with(new, r#"{"realtime":{"secs":1}}"#)).contains("has no offset"));
+        assert!(refusal(&with(new, r#"{"realtime":{"secs":1}}"#)).contains("does not support offsets"));
         let own = r#",{"type":"time","path":"/proc/self/ns/time"}"#;
-        assert!(refusal(&with(own, r#"{"monotonic":{"secs":1}}"#)).contains("its own offsets"));
+        assert!(refusal(&with(own, r#"{"monotonic":{"secs":1}}"#)).contains("existing time namespace"));
     }
 }

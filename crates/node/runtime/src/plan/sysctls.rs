@@ -1,34 +1,39 @@
-//! Kernel parameters of a container. They must belong to one of its own namespaces.
+//! Sysctl validation. A container may only set sysctls that belong to its own namespaces.
 
 use gantry_linux::namespace::Namespaces;
 
 use super::config;
 use crate::{error::Result, oci::Linux};
 
-/// One parameter.
+/// A validated sysctl setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sysctl {
-    /// Name as the configuration has it.
+    /// Name as written in the spec.
     pub name: String,
     /// Path below `/proc/sys`.
     pub path: String,
-    /// Value.
+    /// The value to write.
     pub value: String,
 }
 
-/// Makes the plan. `separate` are the namespaces that the container does not share with the runtime.
+/// Validates `linux.sysctl`. `separate` holds the namespaces that the container does not share with the
+/// runtime.
+///
+/// # Errors
+///
+/// Fails if a name is malformed, is `kernel.hostname`, is not namespaced, or belongs to a shared namespace.
 pub fn plan(linux: &Linux, separate: Namespaces) -> Result<Vec<Sysctl>> {
     let parameter = |(name, value): (&String, &String)| {
-        let path = path_of(name).ok_or_else(|| config("linux.sysctl", &format!("{name:?} is no name")))?;
+        let path =
+            path_of(name).ok_or_else(|| config("linux.sysctl", &format!("invalid sysctl name {name:?}")))?;
         check(name, &path, separate)?;
         Ok(Sysctl { name: name.clone(), path, value: value.clone() })
     };
     linux.sysctl.iter().map(parameter).collect()
 }
 
-/// Either separator may be used. The first one in the name decides, and the other one then stands for the
-/// opposite (sysctl.d(5)): `net.ipv4.conf.eth0/1.forwarding` and `net/ipv4/conf/eth0.1/forwarding` are the
-/// same.
+/// Converts a sysctl name to a path under `/proc/sys`. If the first separator is a dot, dots and slashes are
+/// swapped (sysctl.d(5)), so `net.ipv4.conf.eth0/1.forwarding` equals `net/ipv4/conf/eth0.1/forwarding`.
 fn path_of(name: &str) -> Option<String> {
     let first = name.find(['.', '/']).map(|at| name.as_bytes()[at]);
     let path = match first {
@@ -50,7 +55,7 @@ fn path_of(name: &str) -> Option<String> {
     path.split('/').all(plain).then_some(path)
 }
 
-/// Parameters of the ipc namespace beside `fs/mqueue` (namespaces(7), ipc_namespaces(7)).
+/// IPC namespace sysctls other than `fs/mqueue` (namespaces(7), ipc_namespaces(7)).
 const IPC: [&str; 8] = ["msgmax", "msgmnb", "msgmni", "sem", "shmall", "shmmax", "shmmni", "shm_rmid_forced"];
 
 fn check(name: &str, path: &str, separate: Namespaces) -> Result<()> {

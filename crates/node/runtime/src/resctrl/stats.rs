@@ -1,4 +1,4 @@
-//! resctrl's readings for a container's group, in the form of `runc events`.
+//! Statistics for a container's resctrl group, in the format of `runc events`.
 
 use std::{
     fs,
@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::Group;
 
-/// Schemata of the host and of the group, and the counters of each cache.
+/// The root and group schemata, and the counters for each cache.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct RdtStats {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -30,7 +30,7 @@ pub struct RdtStats {
     cmt_stats: Vec<Occupancy>,
 }
 
-/// How the processor can divide its cache.
+/// The CPU's cache allocation capabilities.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 struct CacheInfo {
     cbm_mask: String,
@@ -38,7 +38,7 @@ struct CacheInfo {
     num_closids: u64,
 }
 
-/// What it can divide of its way to memory.
+/// The CPU's memory bandwidth allocation capabilities.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 struct BandwidthInfo {
     bandwidth_gran: u64,
@@ -47,23 +47,23 @@ struct BandwidthInfo {
     num_closids: u64,
 }
 
-/// Bytes that went to memory through one cache.
+/// Memory traffic through one L3 cache, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 struct Traffic {
     mbm_total_bytes: u64,
     mbm_local_bytes: u64,
 }
 
-/// Bytes in one cache.
+/// Occupancy of one L3 cache, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 struct Occupancy {
     llc_occupancy: u64,
 }
 
 impl Group {
-    /// All available readings. Values that the processor does not count are left out.
+    /// Returns the group's statistics, omitting counters that the CPU does not support.
     pub fn stats(&self) -> RdtStats {
-        // A group is directly in the root, or is the root.
+        // A group is either the resctrl root or a direct child of it.
         let parent = self.dir.parent().filter(|parent| parent.join("info").is_dir());
         let root = parent.unwrap_or(&self.dir);
         let counted = self.monitoring.as_deref().unwrap_or(&self.dir);
@@ -109,7 +109,7 @@ fn traffic(cache: &Path) -> Traffic {
     }
 }
 
-/// Folders of the counters, one for each last-level cache, in the order of their numbers.
+/// Returns the counter directory of each last-level cache, sorted by cache ID.
 fn caches(group: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(group.join("mon_data")).into_iter().flatten().flatten();
     let of_cache =
@@ -128,7 +128,7 @@ fn text(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_default().trim_end().to_owned()
 }
 
-/// A counter that says `Unavailable` or `Error` reads as nothing.
+/// Reads a counter, treating `Unavailable` and `Error` as 0.
 fn number(path: &Path) -> u64 {
     text(path).trim().parse().unwrap_or(0)
 }

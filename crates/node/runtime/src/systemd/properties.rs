@@ -1,5 +1,4 @@
-//! Properties of a scope. systemd must know these facts about a container, so that it applies the same limits
-//! as the runtime.
+//! Converts container resources to unit properties, so that systemd enforces the same limits as the runtime.
 
 use gantry_linux::{
     cgroup::{Hierarchies, Layout},
@@ -12,21 +11,21 @@ use crate::oci::{DeviceRule, Resources};
 /// A property and its value.
 pub type Property = (&'static str, Value);
 
-/// In the form of the manager's calls, `a(sv)`.
+/// Encodes properties as the D-Bus type `a(sv)`.
 pub fn array(list: Vec<Property>) -> Value {
     let pair = |(name, value)| Value::Struct(vec![Value::str(name), Value::variant(value)]);
     Value::Array("(sv)".into(), list.into_iter().map(pair).collect())
 }
 
-/// What every new scope has.
+/// Returns the properties common to all new scopes.
 pub fn of_new(id: &str, slice: &str, pid: i32) -> Vec<Property> {
     let mut list = vec![
         ("Description", Value::str(format!("gantry container {id}"))),
         ("Slice", Value::str(slice)),
-        // The runtime and the container make their own cgroups below the scope.
+        // The runtime and the container create their own cgroups below the scope.
         ("Delegate", Value::Bool(true)),
         ("PIDs", Value::Array("u".into(), vec![Value::U32(pid.cast_unsigned())])),
-        // It ends with the container, not with the host's targets.
+        // Tie the scope's lifetime to the container rather than to systemd targets.
         ("DefaultDependencies", Value::Bool(false)),
     ];
     for accounting in ["MemoryAccounting", "CPUAccounting", "IOAccounting", "TasksAccounting"] {
@@ -35,7 +34,7 @@ pub fn of_new(id: &str, slice: &str, pid: i32) -> Vec<Property> {
     list
 }
 
-/// Limits in systemd's words.
+/// Converts resource limits to systemd properties.
 pub fn of_resources(resources: Option<&Resources>) -> Vec<Property> {
     let unified = Hierarchies::detect().is_ok_and(|all| all.layout() == Layout::Unified);
     resources.map_or_else(Vec::new, |resources| limits(resources, unified))
@@ -44,7 +43,7 @@ pub fn of_resources(resources: Option<&Resources>) -> Vec<Property> {
 fn limits(resources: &Resources, unified: bool) -> Vec<Property> {
     let mut list = Vec::new();
     let memory = resources.memory.clone().unwrap_or_default();
-    // systemd's infinity is the largest number.
+    // systemd represents infinity as u64::MAX.
     let bytes = |value: i64| Value::U64(u64::try_from(value).unwrap_or(u64::MAX));
     if let Some(limit) = memory.limit.filter(|limit| *limit != 0) {
         list.push((if unified { "MemoryMax" } else { "MemoryLimit" }, bytes(limit)));
@@ -83,7 +82,7 @@ fn cpu(resources: &Resources, unified: bool, list: &mut Vec<Property>) {
     }
     if let Some(quota) = cpu.quota.filter(|quota| *quota != 0) {
         let per_second = match u64::try_from(quota) {
-            // Rounded up to 10 ms in a second, the smallest step that systemd distinguishes.
+            // Round up to systemd's granularity of 10 ms per second.
             Ok(quota) => {
                 (quota.saturating_mul(1_000_000) / period.unwrap_or(100_000)).next_multiple_of(10_000)
             }
@@ -92,7 +91,7 @@ fn cpu(resources: &Resources, unified: bool, list: &mut Vec<Property>) {
         list.push(("CPUQuotaPerSecUSec", Value::U64(per_second)));
     }
     for (name, set) in [("AllowedCPUs", cpu.cpus), ("AllowedMemoryNodes", cpu.mems)] {
-        // Only on v2 does systemd have them.
+        // systemd supports these properties only on cgroup v2.
         if let Some(bits) = set.filter(|_| unified).and_then(|text| BitList::parse(&text)) {
             let bytes = bits.bytes().map(Value::Byte).collect();
             list.push((name, Value::Array("y".into(), bytes)));
@@ -100,8 +99,8 @@ fn cpu(resources: &Resources, unified: bool, list: &mut Vec<Property>) {
     }
 }
 
-/// Device rules as names of /dev/char and /dev/block. Devices that systemd cannot name are allowed only by
-/// the runtime's own rules.
+/// Converts device rules to `DevicePolicy` and `DeviceAllow`. Rules that systemd cannot express are applied
+/// only by the runtime.
 fn devices(rules: &[DeviceRule]) -> Vec<Property> {
     let everything = |rule: &&DeviceRule| {
         rule.kind.as_deref().is_none_or(|kind| kind.is_empty() || kind == "a")
@@ -142,7 +141,8 @@ fn device_name(rule: &DeviceRule) -> Option<String> {
     }
 }
 
-/// `char-pts` for the driver of a major number (proc(5), /proc/devices).
+/// Looks up a major number in /proc/devices (proc(5)) and returns its systemd device group, such as
+/// `char-pts`.
 fn driver(kind: &str, major: i64, table: &str) -> Option<String> {
     let mut section = "";
     for line in table.lines() {

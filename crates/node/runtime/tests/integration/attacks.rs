@@ -1,5 +1,5 @@
-//! The attacks that broke other runtimes, really tried by a hostile image, a hostile neighbour container and
-//! a hostile process inside. Afterwards the host must be unchanged. docs/security.md lists them. Needs root.
+//! Reproduces known attacks on other runtimes from a malicious image, neighboring container or container
+//! process, and checks that the host is unchanged. See docs/security.md for the list. Needs root.
 
 mod descriptors;
 mod exec;
@@ -26,13 +26,12 @@ use crate::harness::{Sandbox, WAIT_TIMEOUT};
 use gantry_runtime::oci::Mount;
 use rustix::fs::{CWD, RenameFlags};
 
-/// How long a race is run.
+/// How long each race test runs.
 const RACE_DURATION: Duration = Duration::from_secs(2);
 
-/// A race with fewer containers was none.
+/// Minimum number of container runs for a meaningful race test.
 const MIN_ATTEMPTS: u32 = 6;
 
-/// A bind mount.
 fn bind(source: &Path, destination: &str, options: &[&str]) -> Mount {
     Mount {
         destination: destination.into(),
@@ -43,14 +42,14 @@ fn bind(source: &Path, destination: &str, options: &[&str]) -> Mount {
     }
 }
 
-/// Adds further names of busybox to a root file system.
+/// Adds busybox applet symlinks to the rootfs.
 fn applets(sandbox: &Sandbox, names: &[&str]) {
     for name in names {
         symlink("busybox", sandbox.rootfs().join("bin").join(name)).unwrap();
     }
 }
 
-/// A folder of the host that no container may change, with its original and its present content.
+/// A host directory with known contents that no container may modify.
 struct Sentinel {
     dir: tempfile::TempDir,
 }
@@ -67,7 +66,7 @@ impl Sentinel {
         self.dir.path()
     }
 
-    /// Fails if something was added, removed or changed, or is mounted there.
+    /// Asserts that nothing in the directory was added, removed, modified or mounted over.
     fn check(&self) {
         let mut names: Vec<_> =
             fs::read_dir(self.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
@@ -80,7 +79,7 @@ impl Sentinel {
     }
 }
 
-/// The part of a second process: swaps two names as fast as it can, until it is dropped.
+/// Simulates an attacker by swapping two paths in a tight loop until dropped.
 struct Swapper {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<u64>>,
@@ -93,7 +92,7 @@ impl Swapper {
         let thread = std::thread::spawn(move || {
             let mut swaps = 0;
             while !stopped.load(Ordering::Relaxed) {
-                // A name may be missing for a moment if the container's own processes change it as well.
+                // A path may be briefly missing if the container also modifies it.
                 if rustix::fs::renameat_with(CWD, &a, CWD, &b, RenameFlags::EXCHANGE).is_ok() {
                     swaps += 1;
                 }
@@ -103,7 +102,7 @@ impl Swapper {
         Swapper { stop, thread: Some(thread) }
     }
 
-    /// Stops it, and returns how often it has swapped.
+    /// Stops the thread and returns the number of swaps.
     fn swaps(mut self) -> u64 {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.take().unwrap().join().unwrap()
@@ -116,7 +115,7 @@ impl Drop for Swapper {
     }
 }
 
-/// Runs a container that must not be blocked. Ends it if it is.
+/// Runs a container to completion, killing it if it hangs.
 fn run_to_its_end(sandbox: &Sandbox) -> Output {
     sandbox.save();
     let mut command = sandbox.command(&["run", &sandbox.id]);
@@ -134,7 +133,7 @@ fn run_to_its_end(sandbox: &Sandbox) -> Output {
     child.wait_with_output().unwrap()
 }
 
-/// How a race went.
+/// The results of a race test.
 struct Race {
     attempts: u32,
     successes: u32,
@@ -142,7 +141,7 @@ struct Race {
 }
 
 impl Race {
-    /// Fails if there was no race: nothing was swapped, or no container ever ran.
+    /// Asserts that the race was exercised: paths were swapped and at least one container ran.
     fn check(&self, swapper: Swapper) {
         let swaps = swapper.swaps();
         let (attempts, successes) = (self.attempts, self.successes);
@@ -154,7 +153,7 @@ impl Race {
     }
 }
 
-/// Runs a container again and again for the time of a race, and at least until there was one.
+/// Repeats `attempt` for [`RACE_DURATION`], or longer if needed to exercise the race.
 fn for_the_time_of_a_race(mut attempt: impl FnMut() -> Output) -> Race {
     let start = Instant::now();
     let mut race = Race { attempts: 0, successes: 0, last: String::new() };

@@ -1,4 +1,4 @@
-//! Limits: each field of `linux.resources` reaches the kernel's files, or is refused or reported. Needs root.
+//! Checks that every `linux.resources` field is applied, rejected or reported as unsupported. Needs root.
 
 use crate::harness;
 use std::{
@@ -13,7 +13,7 @@ use std::{
 use crate::harness::{Sandbox, WaitWithTimeout, await_that, leftovers, text};
 use gantry_runtime::oci::Resources;
 
-/// A container that sleeps, with these resources beside the device rules of every container.
+/// Returns a sleeping container with the given resources and the default device rules.
 fn limited(resources: &str) -> Sandbox {
     let mut sandbox = Sandbox::script("exec sleep 1000");
     let devices = sandbox.linux().resources.take().unwrap().devices;
@@ -34,7 +34,7 @@ fn running(resources: &str) -> Sandbox {
     sandbox
 }
 
-/// The content of the container's file of a v1 controller; none if the host has no such hierarchy.
+/// Reads one of the container's cgroup v1 controller files.
 fn file(sandbox: &Sandbox, controller: &str, name: &str) -> String {
     let path = dir(sandbox, controller).join(name);
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display())).trim().to_owned()
@@ -44,7 +44,7 @@ fn dir(sandbox: &Sandbox, controller: &str) -> PathBuf {
     Path::new("/sys/fs/cgroup").join(controller).join("gantry-test").join(&sandbox.id)
 }
 
-/// Whether the kernel takes soft limits and forgets them, as Linux 7.3 does with control groups of version 1.
+/// Returns whether the kernel accepts but ignores soft limits, as Linux 7.3 does on cgroup v1.
 fn has_no_soft_limits(sandbox: &Sandbox) -> bool {
     let path = dir(sandbox, "memory").join("memory.soft_limit_in_bytes");
     let before = fs::read_to_string(&path).expect("read");
@@ -78,7 +78,7 @@ fn memory_cpu_and_pids_limits_are_written_on_cgroup_v1() {
 
 #[test]
 fn an_idle_group_and_throttled_devices_arrive_too_on_cgroup_v1() {
-    // The disk of the root file system, or any other: the test needs an existing device.
+    // Any existing block device will do.
     let device = fs::read_dir("/sys/block").unwrap().flatten().find_map(|entry| {
         fs::read_to_string(entry.path().join("dev")).ok().map(|text| text.trim().to_owned())
     });
@@ -120,9 +120,12 @@ fn controllers_that_only_the_unified_hierarchy_has_are_used_there_on_cgroup_v1()
 #[test]
 fn what_cannot_be_limited_here_is_refused_with_a_reason_and_leaves_nothing_on_cgroup_v1() {
     for (resources, words) in [
-        (r#"{"unified":{"memory.max":"1"}}"#, "memory.max needs the controller memory on cgroup v2"),
-        (r#"{"unified":{"../../x":"1"}}"#, "is no name of a cgroup file"),
-        (r#"{"hugepageLimits":[{"pageSize":"../x","limit":1}]}"#, "is no page size"),
+        (
+            r#"{"unified":{"memory.max":"1"}}"#,
+            "memory.max requires the memory controller, which is not available on cgroup v2",
+        ),
+        (r#"{"unified":{"../../x":"1"}}"#, "is not a valid cgroup file name"),
+        (r#"{"hugepageLimits":[{"pageSize":"../x","limit":1}]}"#, "invalid page size"),
         (r#"{"rdma":{"mlx5_0":{"hcaHandles":3}}}"#, "rdma"),
         (r#"{"memory":{"limit":4194304,"swap":1048576}}"#, "less than the memory limit"),
         (r#"{"cpu":{"cpus":"900"}}"#, "cpuset.cpus"),
@@ -221,7 +224,7 @@ fn memory_kills_are_told_when_they_happen_on_cgroup_v1() {
         .spawn()
         .unwrap();
     let control = format!("/proc/{}/fd", events.id());
-    // It listens when it holds the eventfd.
+    // The command is listening once it has an eventfd open.
     await_that("the listener", || {
         fs::read_dir(&control).into_iter().flatten().flatten().any(|entry| {
             fs::read_link(entry.path()).is_ok_and(|link| link.to_string_lossy().contains("eventfd"))
@@ -258,8 +261,8 @@ fn cache_and_bandwidth_limits_are_refused_without_resctrl() {
 
 #[test]
 fn a_parent_that_another_runtime_is_just_making_gets_its_cpus_too_on_cgroup_v1() {
-    // The state between mkdir(2) and the first write: a v1 cpuset without CPUs accepts no process, and those
-    // below it do not either.
+    // Simulate the state between mkdir(2) and the first write: a v1 cpuset without CPUs rejects processes, as
+    // do its descendants.
     let mut sandbox = Sandbox::script("true");
     let name = format!("{}-parent", sandbox.id);
     let parent = Path::new("/sys/fs/cgroup/cpuset").join(&name);
@@ -279,7 +282,8 @@ fn a_parent_that_somebody_removes_meanwhile_is_made_again_on_cgroup_v1() {
     sandbox.linux().cgroups_path = Some(format!("/{name}/{}", sandbox.id));
     let hierarchies = fs::read_dir("/sys/fs/cgroup").unwrap().flatten();
     let parents: Vec<_> = hierarchies.map(|hierarchy| hierarchy.path().join(&name)).collect();
-    // A v1 cpuset needs writes after mkdir(2), so its removal can come at the most points. Each pause meets others.
+    // A v1 cpuset needs several writes after mkdir(2), so it has the widest window for a concurrent removal.
+    // Vary the delay to hit different steps.
     let cpuset = Path::new("/sys/fs/cgroup/cpuset").join(&name);
     for pause in (1..=30).map(|round| Duration::from_micros(10 * round)) {
         let has_ended = AtomicBool::new(false);
@@ -289,7 +293,7 @@ fn a_parent_that_somebody_removes_meanwhile_is_made_again_on_cgroup_v1() {
                 fs::remove_dir(&cpuset)
             });
             let tries = tries.take_while(|_| !has_ended.load(Ordering::Relaxed)).take(100_000);
-            // The runtime has more patience than that.
+            // Stay below the runtime's retry limit.
             scope.spawn(|| tries.flatten().take(20).count());
             let output = sandbox.run();
             has_ended.store(true, Ordering::Relaxed);
@@ -306,13 +310,13 @@ fn groups_that_a_container_made_deeper_than_a_path_is_long_hide_nothing_and_go_w
     let sandbox = Sandbox::new(&["/bin/sleep", "1000"]);
     sandbox.save();
     assert!(sandbox.create().status.success());
-    // The hierarchy by which processes are listed.
+    // Use the hierarchy from which the runtime lists processes.
     let v1 = std::path::Path::new("/sys/fs/cgroup/pids");
     let mount = if v1.exists() { v1 } else { std::path::Path::new("/sys/fs/cgroup") };
     let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
     let mut deepest =
         rustix::fs::open(mount.join("gantry-test").join(&sandbox.id), flags, Mode::empty()).unwrap();
-    // Twice two bytes more than PATH_MAX (limits.h).
+    // At two bytes per level, the path exceeds PATH_MAX (limits.h).
     for _ in 0..2100 {
         mkdirat(&deepest, "a", Mode::RWXU).unwrap();
         deepest = openat(&deepest, "a", flags, Mode::empty()).unwrap();
@@ -337,8 +341,12 @@ fn a_group_with_containers_below_it_is_not_taken_for_a_new_one() {
     assert!(below.create().status.success());
     let start = std::time::Instant::now();
     let output = parent.run();
-    assert!(text(&output.stderr).contains("has processes in it or below it"), "{}", text(&output.stderr));
-    // It is found out by checking, not by waiting for its removal.
+    assert!(
+        text(&output.stderr).contains("or one of its descendants already contains processes"),
+        "{}",
+        text(&output.stderr)
+    );
+    // The conflict must be detected immediately, not by a removal timeout.
     assert!(start.elapsed().as_secs() < 5, "{:?}", start.elapsed());
     assert_eq!(below.state()["status"], "created");
     assert!(below.output(&["delete", "--force", &below.id]).status.success());

@@ -1,11 +1,10 @@
-//! `checkpoint` and `restore`, with a stand-in for criu, which does not work on every kernel. Needs root.
+//! `checkpoint` and `restore` with a fake CRIU, since the real one does not work on every kernel. Needs root.
 
 use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf, process::Stdio};
 
 use crate::harness::{Sandbox, WaitWithTimeout, await_that, leftovers, text};
 
-/// Records its arguments. Ends the process that it should freeze, and makes a process for the one that it
-/// should restore.
+/// Script that records its arguments, kills the process on dump and spawns a new one on restore.
 const FAKE_CRIU: &str = r#"#!/bin/sh
 echo "$@" >> "$(dirname "$0")/asked"
 command=$1
@@ -121,12 +120,12 @@ fn without_criu_without_images_and_with_its_errors_the_reason_is_told_and_nothin
     let missing =
         sandbox.output(&["--criu", "/nonexistent/criu", "checkpoint", "--image-path", images, &sandbox.id]);
     assert!(text(&missing.stderr).contains("need CRIU"), "{}", text(&missing.stderr));
-    // The container goes on.
+    // The container keeps running.
     assert_eq!(sandbox.state()["status"], "running");
     assert!(sandbox.output(&["delete", "--force", &sandbox.id]).status.success());
     let failed = sandbox.output(&["--criu", criu, "restore", "--image-path", images, &sandbox.id]);
     assert!(text(&failed.stderr).contains("no inventory"), "{}", text(&failed.stderr));
     assert!(leftovers(&sandbox).is_empty());
     let nowhere = sandbox.output(&["--criu", criu, "restore", "--image-path", "/nonexistent", &sandbox.id]);
-    assert!(text(&nowhere.stderr).contains("there are no images"), "{}", text(&nowhere.stderr));
+    assert!(text(&nowhere.stderr).contains("no checkpoint images"), "{}", text(&nowhere.stderr));
 }

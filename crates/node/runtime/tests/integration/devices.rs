@@ -1,4 +1,4 @@
-//! Device nodes, and the links of /dev. Needs root.
+//! Device nodes and /dev symlinks. Needs root.
 
 use crate::harness;
 use std::{
@@ -20,7 +20,7 @@ fn device(kind: &str, path: &str, numbers: Option<(i64, i64)>) -> Device {
     }
 }
 
-/// Type, mode, owner and numbers of files.
+/// Returns a script that prints each file's type, mode, owner and device numbers.
 fn stat(files: &str) -> String {
     format!("for f in {files}; do busybox stat -c '%F %a %u:%g %t:%T' $f; done; ")
 }
@@ -43,11 +43,12 @@ fn the_default_devices_and_links_are_there() {
     assert!(out.starts_with(&nodes), "{out}");
     let links = "/proc/self/fd\n/proc/self/fd/0\n/proc/self/fd/1\n/proc/self/fd/2\npts/ptmx\n";
     assert!(out.contains(links), "{out}");
-    // Nothing of the host's.
+    // No host devices are exposed.
     assert!(!out.contains("kmsg") && !out.contains("console"), "{out}");
 }
 
-/// Prints for each standard stream whether it is on a mount of the container (proc_pid_fdinfo(5), `mnt_id`).
+/// Script that reports which standard streams are on one of the container's mounts (proc_pid_fdinfo(5),
+/// `mnt_id`).
 const STDIO_MOUNTS_SCRIPT: &str = "for n in 0 1 2; do id=$(busybox sed -n 's/^mnt_id:[[:space:]]*//p' /proc/self/fdinfo/$n); \
                      busybox grep -q \"^$id \" /proc/self/mountinfo && echo $n inside; done > /seen; true";
 
@@ -84,7 +85,7 @@ fn listed_devices_have_their_type_numbers_mode_and_owner() {
         Device { file_mode: Some(0o060600), ..device("b", "/dev/b", Some((7, 300))) },
         device("u", "/dev/u", Some((1, 7))),
         Device { file_mode: Some(0o622), ..device("p", "/dev/p", None) },
-        // In place of the default one.
+        // Overrides the default device.
         Device { file_mode: Some(0o600), ..device("c", "/dev/null", Some((1, 3))) },
     ];
     assert_eq!(
@@ -111,7 +112,7 @@ fn devices_that_cannot_be_are_refused() {
 
 #[test]
 fn an_existing_node_is_kept_when_it_matches_and_refused_when_not() {
-    // The nodes are in the root itself: no tmpfs is over /dev.
+    // Without a tmpfs on /dev, the nodes are created in the rootfs itself.
     let rootfs_dev = |sandbox: &mut Sandbox| {
         sandbox.spec.mounts.retain(|mount| !mount.destination.starts_with("/dev"));
         sandbox.rootfs().join("dev")
@@ -140,7 +141,7 @@ fn an_existing_node_is_kept_when_it_matches_and_refused_when_not() {
             _ => assert!(Command::new("mknod").arg(&place).args(["c", "1", "3"]).ended().success()),
         }
         let error = failure(&sandbox);
-        assert!(error.contains("create device /dev/zero: replace another file"), "{other}: {error}");
+        assert!(error.contains("create device /dev/zero: replace the existing file"), "{other}: {error}");
         assert!(!fs::symlink_metadata(&place).unwrap().file_type().is_block_device());
     }
 }
@@ -172,15 +173,16 @@ fn a_user_namespace_shows_the_hosts_devices_and_makes_fifos() {
     let script =
         stat("/dev/null /dev/full /dev/p") + "echo x > /dev/null && busybox head -c 3 /dev/zero | wc -c";
     sandbox.process().args[2] = script;
-    // The host's owner has no number inside.
+    // The host owner is unmapped in the container.
     assert_eq!(
         sandbox.stdout(),
         "character special file 666 65534:65534 1:3\ncharacter special file 666 65534:65534 1:7\nfifo 666 0:0 0:0\n3\n"
     );
-    // The host's device of that name must be the intended one.
+    // The host's device at that path must have the requested numbers.
     sandbox.linux().devices = vec![device("c", "/dev/full", Some((1, 5)))];
     assert!(
-        failure(&sandbox).contains("/dev/full of the host, which a user namespace shows, is another device")
+        failure(&sandbox)
+            .contains("/dev/full must be bind-mounted in a user namespace, but is a different device")
     );
 }
 

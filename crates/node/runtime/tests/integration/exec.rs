@@ -59,7 +59,11 @@ fn a_process_can_be_put_into_a_group_below_the_containers_on_cgroup_v1() {
     let sandbox = running("exec sleep 1000");
     let group = format!("/sys/fs/cgroup/pids/gantry-test/{}/below", sandbox.id);
     let missing = sandbox.output(&["exec", "--cgroup", "pids:below", &sandbox.id, "/bin/true"]);
-    assert!(text(&missing.stderr).contains("there is no cgroup"), "{}", text(&missing.stderr));
+    assert!(
+        text(&missing.stderr).contains("not found under the container's cgroup"),
+        "{}",
+        text(&missing.stderr)
+    );
     fs::create_dir(&group).unwrap();
     let output =
         sandbox.output(&["exec", "--cgroup", "pids:below", &sandbox.id, "/bin/cat", "/proc/self/cgroup"]);

@@ -17,7 +17,7 @@ fn each_point_has_its_namespaces_and_its_state() {
     let mut sandbox = Sandbox::script("cat /inside");
     sandbox.spec.annotations.insert("org.example.key".into(), "value".into());
     let record = sandbox.path("record");
-    // Mount and uts namespaces, whether the container's root is /, and the state.
+    // Record each hook's UTS and mount namespaces and the state that it receives.
     let look = |file: &str| {
         shell(&format!(
             "echo $0 $(readlink /proc/self/ns/uts) $(readlink /proc/self/ns/mnt) $(cat) >> {file}"
@@ -167,20 +167,20 @@ fn a_hook_that_takes_too_long_is_killed() {
     slow.timeout = Some(1);
     sandbox.spec.hooks = Some(Hooks { create_container: vec![slow], ..Hooks::default() });
     let error = text(&sandbox.run().stderr);
-    assert!(error.contains("createContainer hook /bin/sh: did not end within 1 s: words"), "{error}");
+    assert!(error.contains("createContainer hook /bin/sh: timed out after 1s: words"), "{error}");
     assert!(leftovers(&sandbox).is_empty());
 }
 
 #[test]
 fn a_hook_need_not_read_and_may_write_much_and_may_leave_processes_behind() {
     let mut sandbox = Sandbox::script("true");
-    // More than a pipe takes.
+    // Make the state larger than a pipe buffer.
     sandbox.spec.annotations.insert("long".into(), "x".repeat(200_000));
     let pid_file = sandbox.path("pid");
     let hooks = vec![
         shell("exit 0"),
         shell("dd if=/dev/zero bs=1024 count=300 >&2"),
-        // It keeps the hook's standard error open for a long time.
+        // The background process keeps the hook's stderr open.
         shell(&format!("sleep 1000 & echo $! > {}", pid_file.display())),
     ];
     sandbox.spec.hooks = Some(Hooks {

@@ -1,5 +1,5 @@
-//! Commands that are killed, that run at the same time, or whose disk is full: everything that stays can be
-//! deleted. Needs root.
+//! Checks that containers can still be deleted after killed commands, concurrent commands and a full disk.
+//! Needs root.
 
 use crate::harness;
 use std::{
@@ -13,13 +13,13 @@ use crate::harness::{Sandbox, WAIT_TIMEOUT, WaitWithTimeout, await_that, exists,
 use gantry_runtime::oci::{Hook, Hooks};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-/// Starts a command whose words go nowhere.
+/// Spawns a command and discards its output.
 fn begin(sandbox: &Sandbox, args: &[&str]) -> Child {
     let mut command = sandbox.command(args);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
 }
 
-/// Kills a command unless it ends before.
+/// Kills `child` unless it exits within `time`.
 fn kill_after(mut child: Child, time: Duration) -> Option<i32> {
     let pidfd = gantry_linux::process::pidfd(child.id().cast_signed()).unwrap();
     let timeout = Timespec { tv_sec: 0, tv_nsec: i64::from(time.subsec_nanos()) };
@@ -30,7 +30,7 @@ fn kill_after(mut child: Child, time: Duration) -> Option<i32> {
     child.ended().signal()
 }
 
-/// How long a command takes without disturbance.
+/// Measures how long an uninterrupted command takes.
 fn time_of(sandbox: &Sandbox, args: &[&str]) -> Duration {
     let start = Instant::now();
     assert!(begin(sandbox, args).ended().success(), "{args:?}");
@@ -54,7 +54,7 @@ fn a_create_that_is_killed_at_any_moment_leaves_what_delete_takes_away() {
     const STEPS: u32 = 60;
     for step in 0..STEPS {
         killed += u32::from(kill_after(begin(&sandbox, &["create", &id]), whole * step / STEPS).is_some());
-        // The first process notices by itself that nobody waits for it any more.
+        // Init exits on its own when it notices that the runtime is gone.
         let deleted = || {
             let output = sandbox.output(&["delete", &id]);
             output.status.success() || text(&output.stderr).contains("does not exist")
@@ -79,7 +79,7 @@ fn while_it_is_made_a_container_is_not_deleted_unless_by_force() {
     let refused = sandbox.output(&["delete", &id]);
     assert!(text(&refused.stderr).contains("creating"), "{}", text(&refused.stderr));
     assert_eq!(kill_after(create, Duration::ZERO), Some(9));
-    // Nobody makes it any more.
+    // The creating process is dead, so the container counts as stopped.
     sandbox.await_status("stopped");
     harness::open_gate(&fifo);
     let deleted = sandbox.output(&["delete", &id]);
@@ -91,7 +91,7 @@ fn while_it_is_made_a_container_is_not_deleted_unless_by_force() {
 fn a_directory_that_a_killed_command_left_is_taken_away_by_delete() {
     let sandbox = Sandbox::new(&["/bin/true"]);
     fs::create_dir_all(sandbox.root().join(&sandbox.id)).unwrap();
-    // As with runc: there is no such container, and its name is free again.
+    // As in runc, `delete` reports a missing container but frees the ID.
     assert_eq!(sandbox.output(&["delete", &sandbox.id]).status.code(), Some(1));
     assert!(leftovers(&sandbox).is_empty());
 }
@@ -127,7 +127,7 @@ fn a_start_that_is_killed_at_any_moment_leaves_a_container_that_says_what_it_is(
     for step in 0..STEPS {
         assert!(sandbox.create().status.success());
         kill_after(begin(&sandbox, &["start", &id]), whole * step / STEPS);
-        // Either it waits for a start, and accepts one, or it runs.
+        // The container is either still startable or already running.
         if sandbox.state()["status"] == "created" {
             let again = sandbox.output(&["start", &id]);
             let running = text(&again.stderr).contains("it is running");
@@ -172,7 +172,7 @@ fn a_start_that_cannot_remember_it_starts_nothing() {
     let sandbox = Sandbox::script("echo ran; exec sleep 1000");
     let id = sandbox.id.clone();
     assert!(sandbox.create().status.success());
-    // What a full disk does to the file.
+    // Simulate a full disk by making the state file unwritable.
     let obstacle = sandbox.root().join(&id).join("state.tmp");
     fs::create_dir(&obstacle).unwrap();
     let refused = sandbox.output(&["start", &id]);
@@ -205,7 +205,7 @@ fn an_exec_into_a_container_that_ends_says_so_with_a_code_of_its_own() {
         sandbox.output(&["kill", &id, "KILL"]);
         let Output { status, stderr, .. } = exec.finished();
         let told = text(&stderr);
-        assert!(!told.contains("first process"), "{told}");
+        assert!(!told.contains("init process"), "{told}");
         match status.code() {
             Some(0 | 137) => assert_eq!(told, ""),
             code => assert_eq!(code, Some(255), "{told}"),
@@ -229,14 +229,14 @@ fn a_program_that_waits_for_its_output_to_be_taken_does_not_hold_its_input_up() 
         .spawn()
         .unwrap();
     let (mut input, mut output) = (run.stdin.take().unwrap(), run.stdout.take().unwrap());
-    // Before that, the terminal would echo its input.
+    // Wait until the container has disabled echo.
     let mut ready = [0_u8; 2];
     std::io::Read::read_exact(&mut output, &mut ready).unwrap();
     assert_eq!(ready, *b"go");
     let line = format!("{}\n", "x".repeat(999));
     let writer = std::thread::spawn(move || {
         use std::io::Write;
-        // When the run is killed below, there is nobody to tell.
+        // The write fails when the runtime is killed below.
         let _ = input.write_all(line.repeat(64).as_bytes());
         input
     });
@@ -262,7 +262,7 @@ fn pid_files_of_one_stem_do_not_meet_and_follow_no_link() {
     let sandbox = Sandbox::new(&["/bin/sleep", "1000"]);
     let victim = sandbox.path("victim");
     fs::write(&victim, "precious").unwrap();
-    // Formerly, the temporary files of all pid files with the same stem had this name.
+    // Regression test: PID files with the same stem used to share this temporary name.
     std::os::unix::fs::symlink(&victim, sandbox.path("c.tmp")).unwrap();
     sandbox.save();
     let file = sandbox.path("c.pid");

@@ -1,4 +1,4 @@
-//! The OCI command line on bundles made by hand. Needs root.
+//! The OCI CLI with hand-built bundles. Needs root.
 
 use crate::harness;
 use std::{
@@ -24,7 +24,7 @@ fn run_gives_the_programs_exit_code_and_leaves_nothing() {
 #[test]
 fn a_program_killed_by_a_signal_counts_128_more() {
     let sandbox = Sandbox::script("kill -9 $$; kill -USR1 $$; exit 3");
-    // The first process ignores signals without a handler; a child does not.
+    // PID 1 ignores signals that have no handler, but its children do not.
     assert_eq!(sandbox.run().status.code(), Some(3));
     let sandbox = Sandbox::script("/bin/sh -c 'kill -9 $$'; exit $?");
     assert_eq!(sandbox.run().status.code(), Some(137));
@@ -97,7 +97,7 @@ fn a_cgroup_that_was_left_is_made_anew_and_one_in_use_is_refused_on_cgroup_v1() 
     sleeper.kill().unwrap();
     sleeper.ended();
     fs::remove_dir(&left).unwrap();
-    assert!(error.contains("has processes in it"), "{error}");
+    assert!(error.contains("already contains processes"), "{error}");
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn exec_joins_the_container_and_returns_its_own_code() {
     let out = text(&output.stdout);
     assert_eq!(output.status.code(), Some(5), "{}", text(&output.stderr));
     assert!(out.contains("sleep 1000") && out.contains("etc"), "{out}");
-    // The same namespaces, filter, capabilities and cgroups as the first process.
+    // An exec has the same namespaces, seccomp filter, capabilities and cgroups as init.
     let of = |pid: &str| {
         let script = format!(
             "ls -l /proc/{pid}/ns | head -n 20; cat /proc/{pid}/cgroup; cat /proc/{pid}/status | head -n 60"
@@ -162,7 +162,7 @@ fn pause_resume_ps_list_events_and_update_work() {
     assert_eq!(stats["data"]["memory"]["usage"]["limit"], 33_554_432);
     assert_eq!(stats["data"]["pids"]["limit"], 17);
     for limit in ["67108864", "16777216"] {
-        // Up and down again, because the order in which the two files must be written changes.
+        // Raise and lower the limit, because each direction writes the two files in a different order.
         let updated = sandbox.output(&["update", "--memory", limit, "--memory-swap", limit, &sandbox.id]);
         assert!(updated.status.success(), "{}", text(&updated.stderr));
     }
@@ -263,7 +263,7 @@ fn all_hooks_run_at_their_points_and_a_failing_one_stops_the_start() {
         ..Hook::default()
     };
     sandbox.spec.hooks = Some(Hooks { prestart: vec![slow], ..Hooks::default() });
-    assert!(text(&sandbox.run().stderr).contains("did not end within 1 s"));
+    assert!(text(&sandbox.run().stderr).contains("timed out after 1s"));
     assert!(leftovers(&sandbox).is_empty());
 }
 
@@ -337,7 +337,7 @@ fn what_a_program_without_a_pid_namespace_leaves_behind_ends_with_the_container_
     let mut command = sandbox.command(&["run", &sandbox.id]);
     let status = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).ended();
     assert_eq!(status.code(), Some(3));
-    // Less than the time that processes get to end by themselves.
+    // Must finish before the grace period for processes to exit on their own.
     assert!(start.elapsed().as_secs() < 5, "{:?}", start.elapsed());
     assert!(leftovers(&sandbox).is_empty());
 }

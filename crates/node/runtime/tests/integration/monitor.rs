@@ -99,7 +99,7 @@ fn stdin_reaches_the_container_and_ends_with_its_client() {
     drop(writer);
     let (out, _, exit) = reader.rest();
     assert_eq!((out.as_str(), exit.unwrap().exit_code), ("done\n", 0));
-    // By an explicit frame, with more data than any pipe holds.
+    // Close stdin with an explicit frame, after more data than a pipe can hold.
     let sandbox = Sandbox::script("wc -c");
     let mut config = sandbox.monitor_config();
     config.open_stdin = true;
@@ -143,7 +143,7 @@ fn the_engine_may_die_and_the_container_lives_on() {
     fs::create_dir_all(&dir).unwrap();
     let config = serde_json::to_vec(&sandbox.monitor_config()).unwrap();
     fs::write(dir.join("monitor.json"), config).unwrap();
-    // A shell plays the engine: it starts the monitor with pipes, gives the order, and is killed.
+    // A shell simulates the engine: it spawns the monitor with pipes, sends the start command and is killed.
     let script = format!("(echo start; sleep 1000) | {RUNTIME} monitor {} | cat; sleep 1000", dir.display());
     let mut engine = std::process::Command::new("/bin/busybox")
         .args(["setsid", "sh", "-c", &script])
@@ -151,7 +151,7 @@ fn the_engine_may_die_and_the_container_lives_on() {
         .spawn()
         .unwrap();
     await_that("first ticks", || sandbox.log().len() > 2);
-    // The engine's whole session ends, but the monitor has left it.
+    // Kill the engine's whole session. The monitor has its own and survives.
     let group = rustix::process::Pid::from_raw(engine.id().cast_signed()).unwrap();
     let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
     let _ = engine.kill();
@@ -189,7 +189,7 @@ fn output_is_there_to_be_read_after_the_end() {
     let mut reader = monitor.attach(Subscription::ALL.with(Subscription::BLOCKING));
     monitor.started();
     await_that("exit.json", || ExitStatus::read(&monitor.dir).unwrap().is_some());
-    // Now it belongs to this client, and accepts nobody else.
+    // The monitor now only flushes to this client and rejects new connections.
     await_that("a closed door", || UnixStream::connect(monitor.dir.join("attach.sock")).is_err());
     let (out, _, exit) = reader.rest();
     assert_eq!((out.len(), exit.unwrap().exit_code), (200 * 1024, 5));
@@ -216,7 +216,7 @@ fn the_log_is_rotated() {
 #[test]
 fn a_writer_that_outlives_the_first_process_does_not_keep_the_monitor() {
     let mut sandbox = Sandbox::script("yes & read x");
-    // In the host's pid namespace, the kernel does not end the other processes with the first.
+    // In the host's PID namespace, other processes survive init.
     sandbox.linux().namespaces.retain(|namespace| namespace.kind != gantry_runtime::oci::NamespaceKind::Pid);
     symlink("busybox", sandbox.rootfs().join("bin/yes")).unwrap();
     let mut config = sandbox.monitor_config();
@@ -289,7 +289,7 @@ fn a_monitor_is_small_and_listens_for_root_only() {
         .filter(|line| line.starts_with("Private_"))
         .map(|line| line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap())
         .sum();
-    // The debug build is linked dynamically and has more private pages of libraries than the released one.
+    // The debug build is dynamically linked and uses more private memory than the release build.
     assert!(kilobytes < 2048, "{kilobytes} kB");
     let mode = std::os::unix::fs::PermissionsExt::mode(
         &fs::metadata(monitor.dir.join("attach.sock")).unwrap().permissions(),

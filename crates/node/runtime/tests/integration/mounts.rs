@@ -29,12 +29,12 @@ fn map(container_id: u32, host_id: u32, size: u32) -> Vec<IdMapping> {
     vec![IdMapping { container_id, host_id, size }]
 }
 
-/// Runs the container in a mount namespace of its own. There a script prepares the host's side, and looks at
-/// it afterwards; `$RUN` runs the container.
+/// Runs `script` in a private mount namespace that acts as the host. The script uses `$RUN` to run the
+/// container.
 fn run_within(sandbox: &Sandbox, script: &str) -> Output {
     sandbox.save();
     let run = format!("{RUNTIME} --root {} run {}", sandbox.root().display(), sandbox.id);
-    // Host and container wait for each other with a fifo. If one fails, the other must not wait for ever.
+    // The script and the container synchronize through a FIFO, so use a timeout in case one side fails.
     Command::new("timeout")
         .args(["60", "unshare", "--mount", "--propagation", "private", "sh", "-euc", script])
         .env("RUN", run)
@@ -43,7 +43,7 @@ fn run_within(sandbox: &Sandbox, script: &str) -> Output {
         .finished()
 }
 
-/// What it wrote, which must have worked.
+/// Calls [`run_within`], asserts success and returns stdout.
 fn within(sandbox: &Sandbox, script: &str) -> String {
     let output = run_within(sandbox, script);
     assert!(output.status.success(), "{}: {}", output.status, text(&output.stderr));
@@ -57,7 +57,7 @@ fn failure(sandbox: &Sandbox) -> String {
     text(&output.stderr)
 }
 
-/// The options of a mount as the container sees them: its own, then those of the file system.
+/// Defines `options_of`, which prints a mount's per-mount and superblock options inside the container.
 const OPTIONS_OF: &str = "options_of() { while read a b c d point own rest; do if [ $point = $1 ]; then echo $own ${rest##* }; fi; done < /proc/self/mountinfo; }; ";
 
 #[test]
@@ -122,7 +122,7 @@ fn recursive_options_reach_what_is_mounted_below_and_others_do_not() {
         let own: Vec<&str> = out.lines().map(|line| line.split(' ').next().unwrap()).collect();
         assert_eq!(own, [top, sub], "{options}");
     }
-    // A plain bind mount does not include the mounts below.
+    // A non-recursive bind mount does not include submounts.
     let mut sandbox = Sandbox::script("ls /t/sub | wc -l");
     let source = sandbox.path("tree");
     sandbox.spec.mounts.push(mount("bind", source.to_str().unwrap(), "/t", "bind"));
@@ -143,7 +143,7 @@ fn a_bind_mount_made_read_only_takes_one_step() {
     let mut sandbox = Sandbox::script("echo x > /t/made; cat /t/file");
     fs::create_dir(sandbox.path("data")).unwrap();
     fs::write(sandbox.path("data/file"), "content\n").unwrap();
-    // Relative to the bundle, and to the root.
+    // The source is relative to the bundle, and the destination to the rootfs.
     sandbox.spec.mounts.push(mount("", "../data", "t", "bind,remount,ro"));
     let output = sandbox.run();
     assert_eq!(text(&output.stdout), "content\n");
@@ -195,7 +195,7 @@ fn the_root_propagates_as_asked() {
     }
     let mut sandbox = Sandbox::script("true");
     sandbox.linux().rootfs_propagation = Some("wide".into());
-    assert!(failure(&sandbox).contains("linux.rootfsPropagation: unknown word \"wide\""));
+    assert!(failure(&sandbox).contains("linux.rootfsPropagation: unknown propagation mode \"wide\""));
 }
 
 #[test]
@@ -222,7 +222,7 @@ fn ids_of_a_bind_mount_are_mapped() {
         mapped.uid_mappings = map(1000, 0, 10);
         mapped.gid_mappings = map(1000, 5000, 10);
         sandbox.spec.mounts.retain(|mount| mount.destination != "/t");
-        // Group 0 of the container is not among those of the mount, but 5000 is.
+        // The mount maps GID 5000 but not GID 0.
         sandbox.process().user.gid = 5000;
         sandbox.spec.mounts.push(mapped);
         assert_eq!(sandbox.stdout(), "0:5001\n", "{options}");
@@ -247,7 +247,7 @@ fn ridmap_maps_what_is_below_and_idmap_does_not() {
     }
 }
 
-/// A new user namespace that maps root to 100000.
+/// Adds a user namespace that maps root to 100000.
 fn add_user_namespace(sandbox: &mut Sandbox) {
     sandbox.linux().namespaces.push(Namespace { kind: NamespaceKind::User, path: None });
     sandbox.linux().uid_mappings = map(0, 100_000, 65_536);
@@ -268,9 +268,9 @@ fn idmap_without_mappings_takes_those_of_the_container() {
     fs::write(sandbox.path("data/file"), "").unwrap();
     let source = sandbox.path("data");
     sandbox.spec.mounts.push(mount("none", source.to_str().unwrap(), "/t", "bind,idmap"));
-    assert!(failure(&sandbox).contains("/t: idmap without mappings needs a user namespace"));
+    assert!(failure(&sandbox).contains("/t: idmap requires explicit mappings or a user namespace"));
     add_user_namespace(&mut sandbox);
-    // On the disk it belongs to root. The container's root is 100000, and owns it anyway.
+    // The file is owned by root on disk, and also appears owned by container root (host UID 100000).
     assert_eq!(sandbox.stdout(), "0\n");
     assert_eq!(fs::metadata(sandbox.path("data/made")).unwrap().uid(), 0);
 }
@@ -283,16 +283,16 @@ fn allow_mounting(sandbox: &mut Sandbox) {
     sandbox.linux().seccomp = None;
 }
 
-/// Defines `changes DIR`, which prints the changes that the kernel allows to a mount and its submount. It must
-/// always allow the last one, which only adds a restriction.
+/// Defines `changes DIR`, which prints the changes that the kernel allows to a mount and its submount. It
+/// must always allow the last one, which only adds a restriction.
 const CHANGES: &str = "changes() { for dir in $1 $1/sub; do for flag in rw suid dev exec diratime nosymfollow; do \
                        mount -o remount,bind,$flag $dir 2>/dev/null && echo $flag; done; done; \
                        busybox umount $1/sub 2>/dev/null && echo umount; true; }; ";
 
-/// What `changes` prints for locked mounts.
+/// Expected output of `changes` for locked mounts.
 const LOCKED: &str = "nosymfollow\nnosymfollow\n";
 
-/// A script that mounts a tmpfs with a submount, both with every flag that can be locked.
+/// Returns a script that mounts a tmpfs and a submount with every lockable flag set.
 fn restricted_tree(path: &str) -> String {
     format!(
         "mkdir -p {path}; mount -t tmpfs top {path}; mkdir {path}/sub; mount -t tmpfs sub {path}/sub; \
@@ -411,7 +411,7 @@ fn mappings_that_cannot_be_are_refused() {
     mapped.uid_mappings = map(0, 1, 1);
     mapped.gid_mappings = map(0, 1, 1);
     sandbox.spec.mounts.push(mapped.clone());
-    assert!(failure(&sandbox).contains("/t: ids can be mapped for bind mounts only"));
+    assert!(failure(&sandbox).contains("/t: ID mappings are supported for bind mounts only"));
     mapped.options = vec!["bind".into()];
     mapped.source = Some("/tmp".into());
     mapped.gid_mappings.clear();
@@ -432,7 +432,7 @@ fn a_tmpfs_can_begin_with_what_it_hides() {
     fs::set_permissions(data.join("file"), fs::Permissions::from_mode(0o4711)).unwrap();
     chown(data.join("deep/folder/leaf"), Some(33), Some(44)).unwrap();
     symlink("/nowhere/else", data.join("link")).unwrap();
-    // A link of the image that leads out of the root is copied as a link.
+    // A symlink that points outside the rootfs is copied, not followed.
     symlink("/etc/shadow", data.join("shadow")).unwrap();
     assert!(Command::new("mkfifo").arg(data.join("fifo")).ended().success());
     let old =
@@ -460,16 +460,24 @@ fn a_tmpfs_can_begin_with_what_it_hides() {
 fn options_that_nothing_would_look_at_are_refused() {
     let mut sandbox = Sandbox::script("true");
     sandbox.spec.mounts.push(mount("bind", "/tmp", "/t", "bind,size=3"));
-    assert!(failure(&sandbox).contains("/t: a bind mount has no file system option \"size=3\""));
+    assert!(failure(&sandbox).contains("/t: file system option \"size=3\" is not valid for a bind mount"));
     *sandbox.spec.mounts.last_mut().unwrap() = mount("tmpfs", "tmpfs", "/t", "nosuch=3");
     let error = failure(&sandbox);
-    assert!(error.contains("mount tmpfs to /t: make it: mount tmpfs with option nosuch=3"), "{error}");
+    assert!(
+        error.contains(
+            "mount tmpfs to /t: create the file system: failed to mount tmpfs with option nosuch=3"
+        ),
+        "{error}"
+    );
     *sandbox.spec.mounts.last_mut().unwrap() = mount("nosuchfs", "x", "/t", "");
     let error = failure(&sandbox);
-    assert!(error.contains("mount x to /t: make it: mount nosuchfs: No such device"), "{error}");
+    assert!(
+        error.contains("mount x to /t: create the file system: failed to mount nosuchfs: No such device"),
+        "{error}"
+    );
     *sandbox.spec.mounts.last_mut().unwrap() = mount("bind", "/nope", "/t", "");
     let error = failure(&sandbox);
-    assert!(error.contains("mount /nope to /t: bind /nope: No such file or directory"), "{error}");
+    assert!(error.contains("mount /nope to /t: failed to bind /nope: No such file or directory"), "{error}");
 }
 
 #[test]
@@ -479,7 +487,7 @@ fn only_a_proc_file_system_goes_to_proc() {
     assert!(failure(&sandbox).contains("/proc can only be a proc file system"));
     sandbox.spec.mounts[0] = mount("bind", "/tmp", "/proc", "bind");
     assert!(failure(&sandbox).contains("/proc can only be a proc file system"));
-    // The host's own is one.
+    // A bind mount of the host's procfs is accepted.
     sandbox.spec.mounts[0] = mount("bind", "/proc", "/proc", "rbind");
     assert!(sandbox.run().status.success());
 }
@@ -540,7 +548,7 @@ fn a_user_namespace_sees_the_hosts_sysfs_where_it_may_not_mount_its_own() {
         "ls -d /sys/kernel; echo x > /sys/kernel/uevent_helper; mount | busybox grep -c ' /sys '",
     );
     add_user_namespace(&mut sandbox);
-    // The container may not show the host's network namespace.
+    // The container cannot mount a new sysfs for the host's network namespace.
     sandbox.linux().namespaces.retain(|namespace| namespace.kind != NamespaceKind::Network);
     let output = sandbox.run();
     assert!(text(&output.stdout).starts_with("/sys/kernel\n"), "{}", text(&output.stderr));
@@ -584,7 +592,7 @@ fn a_root_that_is_none_is_named() {
         "{error}"
     );
     sandbox.spec.root = root("config.json");
-    assert!(failure(&sandbox).contains("config.json is not a folder"));
+    assert!(failure(&sandbox).contains("config.json is not a directory"));
     sandbox.spec.root = root("");
     assert!(failure(&sandbox).contains("root.path: is missing"));
     sandbox.spec.root = None;
@@ -606,7 +614,7 @@ fn a_user_namespace_with_the_hosts_processes_sees_the_hosts_proc() {
 
 #[test]
 fn on_a_host_with_v2_only_a_cgroup_mount_has_its_form() {
-    // The same kernel, but only the unified hierarchy is visible.
+    // Simulate a cgroup v2 host by mounting only the unified hierarchy.
     let script = "umount -l /sys/fs/cgroup; mount -t cgroup2 cgroup2 /sys/fs/cgroup; $RUN; test ! -d /sys/fs/cgroup/gantry-test/$ID";
     for own_namespace in [false, true] {
         for kind in ["cgroup", "cgroup2"] {
@@ -633,7 +641,7 @@ fn on_a_host_with_v2_only_a_cgroup_mount_has_its_form() {
 
 #[test]
 fn a_file_is_bound_where_a_link_of_the_image_leads_to_nothing_yet() {
-    // As /etc/resolv.conf of images with systemd does.
+    // In images with systemd, /etc/resolv.conf is a dangling symlink like this one.
     let mut sandbox = Sandbox::script("cat /etc/resolv.conf; cat /run/resolve/stub; ls /var/later/there");
     std::os::unix::fs::symlink("../run/resolve/stub", sandbox.rootfs().join("etc/resolv.conf")).unwrap();
     std::os::unix::fs::symlink("/srv/nothing", sandbox.rootfs().join("var")).unwrap();

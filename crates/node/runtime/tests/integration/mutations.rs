@@ -1,5 +1,5 @@
-//! A few seconds of random changes for everything that reads foreign bytes. `cargo xtask fuzz` does the same
-//! thoroughly. This way the ordinary tests notice a broken target.
+//! A few seconds of mutation fuzzing for every parser of untrusted input, so that regular test runs catch a
+//! broken fuzz target. `cargo xtask fuzz` runs the same targets at length.
 
 use crate::parsers;
 use std::{
@@ -11,7 +11,7 @@ use std::{
 /// Time for each target.
 const TIME_PER_TARGET: Duration = Duration::from_millis(700);
 
-/// xorshift64*.
+/// A xorshift64* pseudorandom number generator.
 struct Random(u64);
 
 impl Random {
@@ -27,7 +27,7 @@ impl Random {
     }
 }
 
-/// Pieces that have a meaning for one of the readers.
+/// Tokens that are significant to at least one parser.
 const DICTIONARY: [&[u8]; 16] = [
     b"null",
     b"-1",

@@ -1,4 +1,4 @@
-//! Namespaces that are joined or made with settings of their own. Needs root.
+//! Joining existing namespaces and configuring new ones. Needs root.
 
 use std::{
     fs,
@@ -14,7 +14,7 @@ use gantry_runtime::oci::{IdMapping, Namespace, NamespaceKind, TimeOffset};
 struct Holder(Child);
 
 impl Holder {
-    /// With new namespaces, as unshare(1) names them.
+    /// Spawns a process in the namespaces selected by the unshare(1) `flags`.
     fn new(flags: &[&str]) -> Holder {
         let mut command = Command::new("unshare");
         command.args(flags).args(["sh", "-c", "echo ready; exec sleep 1000"]).stdout(Stdio::piped());
@@ -30,7 +30,7 @@ impl Holder {
         format!("/proc/{}/ns/{file}", self.0.id()).into()
     }
 
-    /// Maps root and 65535 more to 100000 on.
+    /// Maps IDs 0 to 65535 to host IDs starting at 100000.
     fn map_ids(&self) {
         for map in ["uid_map", "gid_map"] {
             fs::write(format!("/proc/{}/{map}", self.0.id()), "0 100000 65536").unwrap();
@@ -49,7 +49,7 @@ fn identity(path: &Path) -> String {
     fs::read_link(path).unwrap().display().to_string()
 }
 
-/// Replaces any namespace of its kind by this one.
+/// Sets the spec's namespace entry for `kind`, replacing any existing one.
 fn use_namespace(sandbox: &mut Sandbox, kind: NamespaceKind, path: Option<PathBuf>) {
     let namespaces = &mut sandbox.linux().namespaces;
     namespaces.retain(|namespace| namespace.kind != kind);
@@ -62,7 +62,7 @@ fn map_ids(sandbox: &mut Sandbox) {
     sandbox.linux().gid_mappings = vec![map];
 }
 
-/// Lets the users of a user namespace reach the root file system, and own it.
+/// Makes the rootfs accessible to, and owned by, the mapped root user.
 fn give_rootfs(sandbox: &Sandbox) {
     let rootfs = sandbox.rootfs();
     for dir in rootfs.ancestors().take(3) {
@@ -108,7 +108,7 @@ fn a_user_namespace_is_joined_with_one_that_belongs_to_it() {
     use_namespace(&mut sandbox, NamespaceKind::User, Some(holder.namespace("user")));
     give_rootfs(&sandbox);
     assert_eq!(sandbox.stdout(), format!("{user}\n{net}\n 0 100000 65536\n0\nrefused\n"));
-    // A further process can enter too, and the container ends like any other.
+    // Exec and deletion also work.
     sandbox.process().args = ["sleep", "1000"].map(str::to_owned).to_vec();
     assert!(sandbox.create().status.success(), "{}", text(&fs::read(sandbox.path("err")).unwrap()));
     sandbox.output(&["start", &sandbox.id]);
@@ -120,14 +120,15 @@ fn a_user_namespace_is_joined_with_one_that_belongs_to_it() {
 
 #[test]
 fn a_new_user_namespace_goes_with_joined_ones_of_the_host() {
-    // An ipc and a pid namespace of root: both can be joined only before the user namespace exists.
+    // These IPC and PID namespaces are owned by the host, so they must be joined before the user namespace is
+    // created.
     let holder = Holder::new(&["--ipc", "--pid", "--fork", "--kill-child"]);
     let mut sandbox =
         Sandbox::script("busybox readlink /proc/self/ns/ipc; busybox tr -s ' ' < /proc/self/gid_map; id -u");
     let ipc = identity(&holder.namespace("ipc"));
     use_namespace(&mut sandbox, NamespaceKind::Ipc, Some(holder.namespace("ipc")));
     use_namespace(&mut sandbox, NamespaceKind::User, None);
-    // A message queue of the host's namespace cannot be mounted anew from a user namespace.
+    // A user namespace cannot mount mqueue for a host-owned IPC namespace.
     sandbox.spec.mounts.retain(|mount| mount.kind.as_deref() != Some("mqueue"));
     map_ids(&mut sandbox);
     give_rootfs(&sandbox);
@@ -158,7 +159,7 @@ fn clocks_of_a_new_time_namespace_are_offset() {
         assert!((7_000_000.0..7_000_100.0).contains(&ahead), "{ahead}");
         assert!(out.ends_with("monotonic 3 0\nboottime 7000000 5\n"), "{out}");
     }
-    // Without offsets, it is an ordinary new namespace.
+    // A time namespace also works without offsets.
     let mut sandbox = Sandbox::script("busybox readlink /proc/self/ns/time");
     use_namespace(&mut sandbox, NamespaceKind::Time, None);
     assert_ne!(sandbox.stdout().trim(), identity(Path::new("/proc/self/ns/time")));
@@ -168,7 +169,7 @@ fn clocks_of_a_new_time_namespace_are_offset() {
 fn an_offset_that_the_kernel_refuses_is_told_and_leaves_nothing() {
     let mut sandbox = Sandbox::script("true");
     use_namespace(&mut sandbox, NamespaceKind::Time, None);
-    // It would put the clock before zero.
+    // This offset would make the clock negative.
     sandbox.linux().time_offsets.insert("monotonic".into(), TimeOffset { secs: -1_000_000_000, nanosecs: 0 });
     let error = text(&sandbox.run().stderr);
     assert!(error.contains("set the time offsets \"monotonic -1000000000 0\": Numerical result"), "{error}");
@@ -231,7 +232,7 @@ fn a_container_in_the_hosts_pid_namespace_is_killed_whole_on_cgroup_v1() {
 
 #[test]
 fn a_further_process_is_in_every_namespace_of_the_container() {
-    // Each kind is new or joined, so that the process must enter all eight.
+    // Every namespace is new or joined, so the exec must enter all eight.
     let holder = Holder::new(&["--user", "--net"]);
     holder.map_ids();
     let mut sandbox = Sandbox::script("exec sleep 1000");

@@ -8,7 +8,7 @@ use std::{
 use crate::harness::{RUNTIME, Sandbox, WaitWithTimeout, await_that, leftovers, text};
 use gantry_runtime::oci::{Hook, Hooks, Namespace, NamespaceKind, NetDevice};
 
-/// A network namespace that plays the host: the runtime is started in it.
+/// A network namespace that acts as the host for the runtime.
 struct Host(Child);
 
 impl Host {
@@ -33,7 +33,7 @@ impl Host {
         command
     }
 
-    /// Runs ip(8) in it.
+    /// Runs ip(8) in this namespace.
     fn ip(&self, line: &str) -> String {
         let mut words = vec!["ip"];
         words.extend(line.split(' '));
@@ -109,7 +109,7 @@ fn a_template_is_filled_and_a_joined_namespace_is_a_target_too() {
     wants(&mut sandbox, "gty0", "net%d");
     let output = host.run(&sandbox);
     assert!(text(&output.stdout).contains("inet 10.9.8.7/24"), "{}", text(&output.stderr));
-    // It stays in the namespace, because that belongs to somebody else.
+    // The device stays in the joined namespace, which outlives the container.
     assert!(other.ip("address show net1").contains("10.9.8.7/24"));
 }
 
@@ -130,18 +130,18 @@ fn a_device_that_cannot_move_is_told_and_stays() {
     wants(&mut sandbox, "gty0", "");
     wants(&mut sandbox, "nope", "");
     let error = text(&host.run(&sandbox).stderr);
-    assert!(error.contains("there is no network device \"nope\""), "{error}");
+    assert!(error.contains("no such network device \"nope\""), "{error}");
     assert!(as_before(), "the first one came back: {} {error}", host.ip("address show"));
-    // A name that is taken.
+    // The new name is already in use.
     let mut sandbox = Sandbox::script("true");
     let namespaces = &mut sandbox.linux().namespaces;
     namespaces.retain(|namespace| namespace.kind != NamespaceKind::Network);
     namespaces.push(Namespace { kind: NamespaceKind::Network, path: Some(other.path().into()) });
     wants(&mut sandbox, "gty0", "taken");
     let error = text(&host.run(&sandbox).stderr);
-    assert!(error.contains("the container has a network device \"taken\" already"), "{error}");
+    assert!(error.contains("the container already has a network device \"taken\""), "{error}");
     assert!(as_before(), "{} {error}", host.ip("address show"));
-    // A step after the move that fails.
+    // A hook fails after the device has been moved.
     let mut sandbox = Sandbox::script("true");
     wants(&mut sandbox, "gty0", "inside0");
     let bad = Hook { path: "/bin/false".into(), ..Hook::default() };
@@ -158,6 +158,6 @@ fn the_hosts_namespace_is_no_target() {
     sandbox.linux().namespaces.retain(|namespace| namespace.kind != NamespaceKind::Network);
     wants(&mut sandbox, "gty-nope", "");
     let error = text(&sandbox.run().stderr);
-    assert!(error.contains("network devices need a network namespace to move to"), "{error}");
+    assert!(error.contains("network devices need a network namespace"), "{error}");
     assert!(!fs::exists("/sys/class/net/gty-nope").unwrap());
 }

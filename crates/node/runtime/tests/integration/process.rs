@@ -1,4 +1,4 @@
-//! The settings of `process` in a configuration, seen from inside the container. Needs root.
+//! The spec's `process` settings, as observed inside the container. Needs root.
 
 use crate::harness;
 use std::{
@@ -148,7 +148,7 @@ fn sockets_of_activation_and_preserved_descriptors_reach_the_program_and_nothing
         })
         .collect();
     let command = |preserve: &str| {
-        // The shell gives it the descriptors 3, 4 and 5, and its own process id.
+        // The shell passes file descriptors 3, 4 and 5 and sets LISTEN_PID to its own PID.
         let script = format!(
             "export LISTEN_PID=$$ LISTEN_FDS=1; exec {} --root {} run --preserve-fds {preserve} {} 3<{} 4<{} 5<{}",
             harness::RUNTIME,
@@ -164,7 +164,7 @@ fn sockets_of_activation_and_preserved_descriptors_reach_the_program_and_nothing
     };
     let output = command("1");
     let out = text(&output.stdout);
-    // Descriptor 3 in the listing is ls's own folder, if the two given ones are 3 and 4.
+    // File descriptors 3 and 4 are inherited, and 5 is the directory that ls has open.
     assert_eq!(out, "1 1 1\ncontent 1\n0\n1\n2\n3\n4\n5\n", "{out} {}", text(&output.stderr));
     let output = command("200");
     assert!(text(&output.stderr).contains("--preserve-fds 200"), "{}", text(&output.stderr));

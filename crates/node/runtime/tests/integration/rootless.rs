@@ -1,4 +1,4 @@
-//! Containers of an ordinary user. The test needs root to become one.
+//! Rootless containers. The tests need root in order to switch to an unprivileged user.
 
 use std::{
     fs,
@@ -10,10 +10,10 @@ use std::{
 use crate::harness::{Sandbox, WaitWithTimeout, await_that, copy_of_the_runtime, text};
 use gantry_runtime::oci::{self, IdMapping, Memory, Mount, Namespace, NamespaceKind, NetDevice, TimeOffset};
 
-/// `nobody`, who owns nothing else and has no cgroup.
+/// UID of `nobody`, which owns no files and has no delegated cgroup.
 const USER: u32 = 65_534;
 
-/// A sandbox that belongs to an ordinary user, with a configuration like that of `spec --rootless`.
+/// A sandbox owned by an unprivileged user, configured like `spec --rootless`.
 struct Rootless {
     sandbox: Sandbox,
 }
@@ -30,14 +30,14 @@ impl Rootless {
             // Group 5 is not mapped.
             mount.options.retain(|option| option != "gid=5");
         }
-        // Other users may not be able to enter the build folder.
+        // The build directory may be inaccessible to other users.
         copy_of_the_runtime(&sandbox.path("runtime"));
         fs::create_dir(sandbox.path("xdg")).unwrap();
         give(&sandbox.path(""), USER);
         Rootless { sandbox }
     }
 
-    /// The runtime as that user, without `--root`, with additional arguments for setpriv(1).
+    /// Builds a runtime command that runs as the unprivileged user through setpriv(1), without `--root`.
     fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new("/usr/bin/setpriv");
         command
@@ -79,7 +79,7 @@ impl Drop for Rootless {
     }
 }
 
-/// Gives a tree to a user.
+/// Recursively changes the owner of `path`.
 fn give(path: &Path, user: u32) {
     std::os::unix::fs::lchown(path, Some(user), Some(user)).unwrap();
     let metadata = fs::symlink_metadata(path).unwrap();
@@ -165,17 +165,17 @@ fn what_only_root_may_have_is_refused_with_the_reason() {
     rootless.sandbox.linux().namespaces.retain(|namespace| namespace.kind != NamespaceKind::User);
     rootless.sandbox.linux().uid_mappings.clear();
     rootless.sandbox.linux().gid_mappings.clear();
-    assert!(rootless.failure().contains("a container of an ordinary user needs a user namespace"));
+    assert!(rootless.failure().contains("a rootless container needs a user namespace"));
 
     let mut rootless = Rootless::new("true");
     let memory = Memory { limit: Some(64 << 20), ..Memory::default() };
     rootless.sandbox.linux().resources = Some(oci::Resources { memory: Some(memory), ..Default::default() });
     let error = rootless.failure();
-    assert!(error.contains("limits need cgroups, and this user may not make any here"), "{error}");
+    assert!(error.contains("limits need cgroups, which this user is not allowed to create"), "{error}");
 
     let mut rootless = Rootless::new("true");
     rootless.sandbox.linux().net_devices.insert("eth0".into(), NetDevice::default());
-    assert!(rootless.failure().contains("an ordinary user cannot move network devices"));
+    assert!(rootless.failure().contains("an unprivileged user cannot move network devices"));
 
     let mut rootless = Rootless::new("true");
     let map = vec![IdMapping { container_id: 0, host_id: USER, size: 1 }];
@@ -188,7 +188,7 @@ fn what_only_root_may_have_is_refused_with_the_reason() {
         ..Mount::default()
     });
     let error = rootless.failure();
-    assert!(error.contains("/t: id-mapped mounts need more rights than an ordinary user has"), "{error}");
+    assert!(error.contains("/t: an unprivileged user cannot create ID-mapped mounts"), "{error}");
 
     let mut rootless = Rootless::new("true");
     rootless.sandbox.process().user.additional_gids = vec![7];
@@ -205,14 +205,14 @@ fn further_ids_come_from_newuidmap() {
     rootless.sandbox.linux().gid_mappings.push(IdMapping { container_id: 1, host_id: 700_000, size: 1000 });
     rootless.sandbox.process().user = oci::User { uid: 33, gid: 44, umask: None, additional_gids: vec![55] };
     rootless.sandbox.save();
-    // Who is not listed gets none.
+    // A user without an /etc/subuid entry gets no subordinate IDs.
     let error = rootless.failure();
     assert!(error.contains("newuidmap: exit status: 1"), "package uidmap: {error}");
-    // Without the program.
+    // newuidmap is not in PATH.
     let output = rootless.command(&["run", &rootless.sandbox.id]).env("PATH", "/nowhere").output();
     let error = text(&output.unwrap().stderr);
-    assert!(error.contains("newuidmap is needed") && error.contains("Debian package uidmap"), "{error}");
-    // The machine's own files stay as they are.
+    assert!(error.contains("newuidmap is required") && error.contains("Debian package uidmap"), "{error}");
+    // Use a temporary file so that the host's own files are not modified.
     let granted = rootless.sandbox.path("granted");
     fs::write(&granted, "nobody:700000:1000\n").unwrap();
     chown(&granted, Some(0), Some(0)).unwrap();
@@ -233,7 +233,7 @@ fn further_ids_come_from_newuidmap() {
 
 #[test]
 fn the_runtime_of_an_ordinary_user_is_protected_too() {
-    // The container's root owns the runtime's file. Through /proc/PID/exe, it could reach only a sealed copy.
+    // Container root owns the runtime binary, so /proc/PID/exe must lead to a sealed copy.
     let rootless = Rootless::new("true");
     let id = rootless.sandbox.id.clone();
     rootless.sandbox.save();
@@ -254,8 +254,8 @@ fn the_runtime_of_an_ordinary_user_is_protected_too() {
 
 #[test]
 fn a_runtime_under_an_engine_that_is_root_of_a_user_namespace_only() {
-    // As rootless Podman calls it: as root of a user namespace that the engine has made, and that the
-    // configuration does not mention.
+    // Invoke the runtime like rootless Podman: as root in an engine-created user namespace that the spec does
+    // not list.
     let mut rootless = Rootless::new(
         "id -u; echo x > /dev/null; touch /tmp/made; busybox hostname; ls /sys/fs/cgroup | busybox head -n 1; busybox tr -s ' ' < /proc/self/uid_map",
     );
@@ -295,7 +295,7 @@ fn a_runtime_under_an_engine_that_is_root_of_a_user_namespace_only() {
     assert!(output.status.success(), "{out} {}", text(&output.stderr));
     let (first, second) = out.split_once(" 0 65534 1\n").unwrap_or_else(|| panic!("{out}"));
     assert!(first.starts_with("0\ngantry\n"), "{out}");
-    // The pid namespace is the container's, and the runtime itself could not return from it.
+    // The exec is in the container's PID namespace, which the runtime could not have joined and left itself.
     let (command, namespaces) = second.split_once("pid:").unwrap_or_else(|| panic!("{out}"));
     assert!(command.contains("sleep1000"), "{out}");
     let namespaces: Vec<&str> = namespaces.lines().map(|line| line.trim_start_matches("pid:")).collect();

@@ -1,4 +1,4 @@
-//! SCMP_ACT_NOTIFY: the filter's listener reaches the agent, which decides. Needs root.
+//! `SCMP_ACT_NOTIFY`: passing the seccomp listener to an agent. Needs root.
 
 use crate::harness;
 use std::{
@@ -18,7 +18,7 @@ use gantry_runtime::{
     oci::{Seccomp, SeccompAction, SyscallRule},
 };
 
-/// A container whose filter asks an agent about mkdir.
+/// Returns a container whose filter forwards mkdir to an agent.
 fn asking(script: &str) -> Sandbox {
     let mut sandbox = Sandbox::script(script);
     let path = sandbox.path("agent.sock");
@@ -35,7 +35,7 @@ fn asking(script: &str) -> Sandbox {
     sandbox
 }
 
-/// What the agent gets: the document and the listener.
+/// Accepts a connection as the agent and returns the process state and the listener.
 fn taken(listener: &UnixListener) -> (serde_json::Value, OwnedFd) {
     let connection = harness::accepted(listener);
     let (document, fd) = channel::receive(connection.as_fd()).unwrap();
@@ -60,7 +60,7 @@ fn the_agent_gets_the_listener_with_the_state_of_the_process() {
     assert_eq!(document["state"]["id"], sandbox.id.as_str());
     assert_eq!(document["pid"], sandbox.state()["pid"]);
     assert_eq!(document["state"]["status"], "creating");
-    // A later process has its own filter, and therefore its own listener.
+    // An exec installs its own filter and so has its own listener.
     let file = sandbox.path("exec.pid");
     let status = sandbox
         .command(&[
@@ -97,7 +97,7 @@ fn a_call_that_the_filter_asks_about_waits_for_the_agent_and_fails_when_it_goes(
         .spawn()
         .unwrap();
     let (_, listener) = hear.recv_timeout(harness::WAIT_TIMEOUT).unwrap();
-    // The listener becomes readable when a call waits.
+    // The listener becomes readable when a system call is pending.
     let mut waits = [rustix::event::PollFd::new(&listener, rustix::event::PollFlags::IN)];
     let timeout = rustix::event::Timespec { tv_sec: 20, tv_nsec: 0 };
     assert_eq!(rustix::event::poll(&mut waits, Some(&timeout)).unwrap(), 1);

@@ -15,14 +15,14 @@ use gantry_runtime::{
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/seccomp/libseccomp.py");
 
-/// Architectures with their AUDIT_ARCH_* values and the bit of their numbers.
+/// Architectures with their `AUDIT_ARCH_*` value and the marker bit in their system call numbers.
 const ARCHITECTURES: [(&str, Architecture, u32, u32); 3] = [
     ("SCMP_ARCH_X86_64", Architecture::X86_64, 0xC000_003E, 0),
     ("SCMP_ARCH_X86", Architecture::X86, 0x4000_0003, 0),
     ("SCMP_ARCH_X32", Architecture::X32, 0xC000_003E, 0x4000_0000),
 ];
 
-/// Debian's own interpreter, because another one does not find the package python3-seccomp.
+/// Runs the libseccomp helper with Debian's system Python, the only one that has python3-seccomp.
 fn libseccomp(arguments: &[&str], input: &impl serde::Serialize) -> Vec<u8> {
     let mut child = Command::new("/usr/bin/python3")
         .arg(SCRIPT)
@@ -76,7 +76,7 @@ fn interpret(program: &[Instruction], call: &CallData) -> u32 {
     }
 }
 
-/// xorshift64*: what fails once fails again.
+/// A deterministic xorshift64* generator, so that failures are reproducible.
 struct Random(u64);
 
 impl Random {
@@ -96,7 +96,7 @@ impl Random {
     }
 }
 
-/// Values that conditions compare with: small ones, flags, and ones that differ in only one half.
+/// Comparison operands: small numbers, flags, and values that differ in only one 32-bit half.
 const VALUES: [u64; 12] = [
     0,
     1,
@@ -139,8 +139,8 @@ fn random_action(random: &mut Random) -> (SeccompAction, Option<u32>) {
     (action, number)
 }
 
-/// A profile in which the conditional rules of each call have the same action. If they differ, the
-/// specification does not say which one counts.
+/// Generates a profile in which all conditional rules for a system call share one action, because the spec
+/// does not define precedence otherwise.
 fn random_profile(random: &mut Random, names: &[String]) -> Seccomp {
     let (default_action, default_errno_ret) = random_action(random);
     let mut conditional: BTreeMap<String, (SeccompAction, Option<u32>)> = BTreeMap::new();
@@ -174,9 +174,9 @@ fn random_condition(random: &mut Random) -> SyscallArg {
     SyscallArg { index: random.below(6) as u32, value, value_two: random.pick(&VALUES), op }
 }
 
-/// Argument lists around the values that a profile compares with.
+/// Generates system call arguments near the profile's comparison operands.
 fn argument_lists(profile: &Seccomp, random: &mut Random) -> Vec<[u64; 6]> {
-    // The small numbers are those of socketcall and ipc.
+    // The small values cover the socketcall and ipc subcommands.
     let mut pool: BTreeSet<u64> = (0..26).chain([u64::MAX]).collect();
     for arg in profile.syscalls.iter().flat_map(|rule| &rule.args) {
         for value in [arg.value, arg.value_two] {
@@ -190,14 +190,14 @@ fn argument_lists(profile: &Seccomp, random: &mut Random) -> Vec<[u64; 6]> {
     lists
 }
 
-/// A profile that is read rule by rule, as the specification and libseccomp's manual pages describe it.
+/// Evaluates a profile rule by rule, following the OCI spec and the libseccomp man pages.
 struct ReferenceModel<'p> {
     architecture: Architecture,
     default: u32,
-    /// By number, the rules that differ from the default.
+    /// Rules that differ from the default action, keyed by system call number.
     rules: BTreeMap<u32, Vec<&'p SyscallRule>>,
-    /// The highest number that a rule names. Above it Gantry, like runc, answers ENOSYS instead of a default
-    /// that refuses.
+    /// The highest system call number in any rule. Like runc, Gantry returns ENOSYS above it if the default
+    /// action denies.
     last: Option<u32>,
 }
 
@@ -216,8 +216,8 @@ impl<'p> ReferenceModel<'p> {
         ReferenceModel { architecture, default, rules, last }
     }
 
-    /// None for numbers that are no call (a tracer skips a call with -1), and for calls of i386 that stand
-    /// for others.
+    /// Returns the expected verdict, or `None` for the i386 multiplexers and for -1, which tracers use to
+    /// skip a system call.
     fn answer(&self, call: &CallData) -> Option<u32> {
         if self.architecture == Architecture::X86 && MULTIPLEXERS.contains(&call.number)
             || call.number == u32::MAX
@@ -226,7 +226,7 @@ impl<'p> ReferenceModel<'p> {
         }
         let width = if self.architecture == Architecture::X86_64 { u64::MAX } else { 0xffff_ffff };
         let rules = self.rules.get(&call.number).map(Vec::as_slice).unwrap_or_default();
-        // A condition that looks at no bit is none.
+        // A condition with an empty mask is ignored.
         let ignored = |arg: &SyscallArg| arg.op == SyscallOperator::MaskedEqual && arg.value & width == 0;
         let chosen = rules
             .iter()
@@ -241,8 +241,8 @@ impl<'p> ReferenceModel<'p> {
         door || self.rules.get(&number).is_some_and(args)
     }
 
-    /// Whether a call has several alternatives that compare one argument. There libseccomp 2.5.4 (Debian 12)
-    /// compares a high word with a loaded low one, so its verdict counts only if it agrees with the reading.
+    /// Returns whether several alternatives for a system call compare the same argument. libseccomp 2.5.4
+    /// (Debian 12) then mixes up the high and low words, so its verdict counts only if it matches this model.
     fn has_alternatives(&self, number: u32) -> bool {
         let args = self.rules.get(&number).into_iter().flatten().flat_map(|rule| &rule.args);
         let mut seen = BTreeSet::new();
@@ -250,7 +250,7 @@ impl<'p> ReferenceModel<'p> {
     }
 }
 
-/// socketcall and ipc of i386.
+/// The i386 system call numbers of socketcall and ipc.
 const MULTIPLEXERS: [u32; 2] = [102, 117];
 
 fn holds(arg: &SyscallArg, call: &CallData, width: u64) -> bool {
@@ -272,7 +272,7 @@ fn together(args: &[SyscallArg], holds: impl Fn(&SyscallArg) -> bool) -> bool {
     if indexes.len() < args.len() { args.iter().any(holds) } else { args.iter().all(holds) }
 }
 
-/// SECCOMP_RET_* of linux/seccomp.h.
+/// Returns the `SECCOMP_RET_*` value from linux/seccomp.h.
 fn code(action: SeccompAction, number: Option<u32>) -> u32 {
     let number = number.unwrap_or(1);
     match action {
@@ -294,7 +294,7 @@ fn compare(profile: &Seccomp, theirs: &[Instruction], random: &mut Random) {
         let covered =
             architecture == Architecture::NATIVE || profile.architectures.iter().any(|one| one == name);
         let reading = ReferenceModel::new(profile, architecture);
-        // The kernel passes the 32 bit registers of i386 in this form.
+        // The kernel zero-extends i386's 32-bit registers.
         let mask = if architecture == Architecture::X86 { 0xffff_ffff } else { u64::MAX };
         for number in (bit..bit + 500).chain([bit + 0x3fff_ffff, bit | u32::MAX]) {
             let lists = if reading.has_conditions(number) { &lists[..] } else { &lists[..1] };
@@ -319,7 +319,7 @@ fn compare(profile: &Seccomp, theirs: &[Instruction], random: &mut Random) {
 /// SECCOMP_RET_ERRNO with ENOSYS.
 const ENOSYS: u32 = 0x0005_0026;
 
-/// The calls of the table that this libseccomp knows.
+/// Returns the system calls in Gantry's table that the installed libseccomp also knows.
 fn known_names() -> Vec<String> {
     let all: Vec<&str> = Architecture::names().collect();
     serde_json::from_slice(&libseccomp(&["--known"], &all)).unwrap()
@@ -367,7 +367,7 @@ fn every_verdict_of_random_profiles_is_libseccomps() {
 
 #[test]
 fn numbers_are_libseccomps_on_every_architecture() {
-    // A rule for one single call: the numbers with another verdict than the default belong to that call.
+    // With one rule per profile, any number that gets the rule's verdict belongs to that system call.
     let names = known_names();
     let architectures: Vec<String> = ARCHITECTURES.iter().map(|(name, ..)| (*name).to_owned()).collect();
     let profiles: Vec<Seccomp> = names
@@ -375,7 +375,8 @@ fn numbers_are_libseccomps_on_every_architecture() {
         .map(|name| Seccomp {
             default_action: SeccompAction::Allow,
             architectures: architectures.clone(),
-            // The second rule is for libseccomp 2.5.4, which does not load the number if there is only one.
+            // The second rule works around libseccomp 2.5.4, which does not load the system call number for a
+            // single rule.
             syscalls: [(name.as_str(), 99), ("mkdir", 98)]
                 .map(|(name, errno)| SyscallRule {
                     names: vec![name.to_owned()],

@@ -1,4 +1,4 @@
-//! The attacks that broke other runtimes, and actions that a container may not do. Needs root.
+//! Known attacks on other runtimes, and operations that containers must be denied. Needs root.
 
 use std::{
     fs,
@@ -71,7 +71,7 @@ fn ambient_capabilities_reach_an_ordinary_user() {
 
 #[test]
 fn ambient_capabilities_that_cannot_be_are_left_out() {
-    // As `runc spec` of Debian writes them: ambient without inheritable.
+    // Debian's `runc spec` sets ambient capabilities without inheritable ones.
     let mut sandbox = Sandbox::script("grep -E CapAmb /proc/self/status");
     symlink("busybox", sandbox.rootfs().join("bin/grep")).unwrap();
     sandbox.process().capabilities.as_mut().unwrap().ambient = vec!["CAP_KILL".to_owned()];
@@ -112,7 +112,7 @@ fn a_mount_over_a_link_stays_inside_the_root() {
     let mut sandbox = Sandbox::script("ls /target-dir /etc/hosts && cat /etc/hosts");
     let source = sandbox.path("hosts");
     fs::write(&source, "content\n").unwrap();
-    // The image points both at the host (CVE-2021-30465), but both must end inside.
+    // Both symlinks point to the host (CVE-2021-30465) but must resolve inside the rootfs.
     symlink(outside.path(), sandbox.rootfs().join("target-dir")).unwrap();
     symlink(outside.path().join("hosts"), sandbox.rootfs().join("etc/hosts")).unwrap();
     sandbox.spec.mounts.push(Mount {
@@ -136,7 +136,7 @@ fn proc_and_sys_of_an_image_may_not_be_links_nor_be_mounted_into() {
     fs::remove_dir(sandbox.rootfs().join("proc")).unwrap();
     symlink("/tmp", sandbox.rootfs().join("proc")).unwrap();
     let error = text(&sandbox.run().stderr);
-    assert!(error.contains("/proc of the image is not a folder"), "{error}");
+    assert!(error.contains("/proc in the image is not a directory"), "{error}");
     let mut sandbox = Sandbox::new(&["/bin/true"]);
     sandbox.spec.mounts.push(bind("/tmp", "/proc/sys/kernel", &["rbind"]));
     let error = text(&sandbox.run().stderr);
@@ -146,7 +146,7 @@ fn proc_and_sys_of_an_image_may_not_be_links_nor_be_mounted_into() {
 
 #[test]
 fn no_link_of_an_image_and_no_dots_lead_a_mount_into_proc() {
-    // CVE-2019-16884: an image whose volume is below a link to /proc.
+    // CVE-2019-16884: the volume's destination is behind a symlink to /proc.
     for destination in ["/link/sys/kernel", "/link", "/etc/../proc/sys/kernel"] {
         let mut sandbox = Sandbox::new(&["/bin/true"]);
         symlink("/proc", sandbox.rootfs().join("link")).unwrap();
@@ -166,8 +166,8 @@ fn the_hosts_null_device_cannot_be_changed_from_inside() {
         (metadata.mode(), metadata.uid(), metadata.gid())
     };
     let before = facts("/dev/null");
-    // A masked file is the host's device. An attempt to change its attributes must fail, too. The standard
-    // descriptors are the container's own device, which it may change.
+    // A masked file is the host's /dev/null, so changing its attributes must fail. Stdio uses the container's
+    // own device node, which it may change.
     let sandbox = Sandbox::script(
         "for f in /proc/keys /proc/self/fd/0 /proc/self/fd/2; do \
          [ $(stat -L -c %d:%i $f) = $(stat -c %d:%i /dev/null) ] && echo own ${f##*/}; chmod 666 $f && echo changed $f; chown 0:0 $f && echo owned $f; done; \
@@ -188,25 +188,28 @@ fn the_hosts_null_device_cannot_be_changed_from_inside() {
     let mut client = monitor.attach(gantry_runtime::monitor::Subscription::ALL);
     monitor.started();
     let (out, error, _) = client.rest();
-    // Its pipe for errors belongs to the container.
+    // The stderr pipe belongs to the container.
     assert_eq!(out, format!("own 0\n{}{}usable\n", changed(0), changed(2)), "{error}");
     assert_eq!(facts("/dev/null"), before);
 }
 
 #[test]
 fn masked_files_do_not_depend_on_the_images_null_device() {
-    // CVE-2025-31133: masked files must not show a link in place of /dev/null. /dev is a fresh tmpfs here.
-    // Without that mount, the image's own /dev counts.
+    // CVE-2025-31133: masking must not follow a symlink at /dev/null. Remove the /dev tmpfs so that the
+    // image's own /dev is used.
     let mut sandbox = Sandbox::script("cat /proc/keys; ls -l /dev/null");
     sandbox.spec.mounts.retain(|mount| !mount.destination.starts_with("/dev"));
     symlink("/proc/sys/kernel/core_pattern", sandbox.rootfs().join("dev/null")).unwrap();
     let error = text(&sandbox.run().stderr);
-    assert!(error.contains("create device /dev/null") && error.contains("replace another file"), "{error}");
+    assert!(
+        error.contains("create device /dev/null") && error.contains("replace the existing file"),
+        "{error}"
+    );
 }
 
 #[test]
 fn the_console_is_mounted_over_nothing_that_the_image_chose() {
-    // CVE-2025-52565: /dev/console as a link.
+    // CVE-2025-52565: /dev/console is a symlink.
     let mut sandbox = Sandbox::script("true");
     sandbox.process().terminal = true;
     sandbox.spec.mounts.retain(|mount| !mount.destination.starts_with("/dev"));
@@ -215,7 +218,7 @@ fn the_console_is_mounted_over_nothing_that_the_image_chose() {
     config.terminal = true;
     let mut monitor = sandbox.monitor("m", &config);
     let report = monitor.report();
-    // The mount lands on the link itself or is refused. It never reaches the link's target.
+    // The mount either covers the symlink itself or fails. It never reaches the target.
     if let gantry_runtime::monitor::Report::Failed(gantry_runtime::monitor::Failure { message, .. }) = &report
     {
         assert!(message.contains("/dev/console"), "{message}");
@@ -236,7 +239,7 @@ fn the_working_directory_cannot_lead_out_through_a_descriptor() {
 #[test]
 fn no_descriptor_of_the_runtime_reaches_the_program() {
     let sandbox = Sandbox::script("ls /proc/self/fd | wc -l");
-    // Three, and the one that ls opens itself.
+    // Stdio, plus the directory that ls opens.
     assert_eq!(sandbox.stdout().trim(), "4");
 }
 
@@ -258,7 +261,7 @@ fn the_runtimes_file_cannot_be_overwritten_from_inside() {
         let link = sandbox.output(&["exec", &sandbox.id, "/proc/self/exe", "spec"]);
         drop(link);
     }
-    // A direct attempt, by a program that is the runtime itself and runs as root of the container.
+    // Attempt a direct write as container root.
     let direct =
         sandbox.output(&["exec", &sandbox.id, "/bin/sh", "-c", "(echo x >> /proc/1/exe) 2>&1; true"]);
     drop(direct);
@@ -377,7 +380,7 @@ fn namespaces_and_limits_are_the_containers_own() {
 
 #[test]
 fn a_device_filter_is_accepted_by_the_kernel_on_cgroup_v2() {
-    // On this layout v1 decides about devices, so the program for v2 is tried on a cgroup of its own.
+    // On a hybrid host, v1 controls devices, so test the v2 BPF program on a separate cgroup.
     use gantry_linux::cgroup::{Cgroup, DeviceAccess, DeviceKind, DeviceRule, Hierarchies, Limits, Version};
     let all = Hierarchies::detect().unwrap();
     let mount =

@@ -1,4 +1,4 @@
-//! `--systemd-cgroup`, with a private bus and a stand-in for systemd on it. Needs root and dbus-daemon.
+//! `--systemd-cgroup` against a fake systemd on a private bus. Needs root and dbus-daemon.
 
 use std::{
     fs,
@@ -10,7 +10,7 @@ use std::{
 use crate::harness::{Sandbox, WaitWithTimeout, await_that, text};
 use gantry_linux::dbus::{Connection, Kind, Message, Value};
 
-/// A private bus, a stand-in for systemd on it, and the requests that this got.
+/// A private bus with a fake systemd that records the calls it receives.
 struct Host {
     daemon: Child,
     address: String,
@@ -27,7 +27,7 @@ impl Host {
             .stderr(Stdio::null())
             .spawn()
             .expect("package dbus-daemon");
-        // The socket has its name before it listens.
+        // The socket file appears before the daemon starts listening.
         await_that("the bus", || Connection::open(&address).is_ok());
         let calls = Arc::new(Mutex::new(Vec::new()));
         let slice = format!("{}.slice", sandbox.id.replace('-', ""));
@@ -74,7 +74,7 @@ impl Drop for Host {
     }
 }
 
-/// Answers as systemd does. Moves the process of a new scope where systemd would: into the unified hierarchy.
+/// Emulates systemd, including moving a new scope's process into the unified hierarchy.
 fn serve(service: &mut Connection, calls: &Mutex<Vec<Message>>, slice: &str, result: &str) {
     let mut jobs = 0;
     while let Ok(call) = service.next_message() {
@@ -98,7 +98,7 @@ fn serve(service: &mut Connection, calls: &Mutex<Vec<Message>>, slice: &str, res
         jobs += 1;
         let job = format!("/org/freedesktop/systemd1/job/{jobs}");
         service.send(&call.answer(vec![Value::Path(job.clone())])).unwrap();
-        // The end of another unit's job comes first, and must not be mistaken for ours.
+        // Signal an unrelated job first, which the runtime must ignore.
         for (job, result) in [("/org/freedesktop/systemd1/job/999", "failed"), (job.as_str(), result)] {
             let body =
                 vec![Value::U32(jobs), Value::Path(job.into()), Value::str(unit.clone()), Value::str(result)];
@@ -115,7 +115,7 @@ fn serve(service: &mut Connection, calls: &Mutex<Vec<Message>>, slice: &str, res
     }
 }
 
-/// A property of a call of StartTransientUnit or SetUnitProperties.
+/// Returns a property from a `StartTransientUnit` or `SetUnitProperties` call.
 fn property(call: &Message, name: &str) -> Option<Value> {
     let Some(Value::Array(_, list)) = call.body.get(2) else { return None };
     list.iter().find_map(|pair| match pair {
@@ -177,7 +177,10 @@ fn a_job_that_fails_is_told_and_leaves_nothing_on_cgroup_v1() {
     sandbox.save();
     let output = host.run(&sandbox, &["create", &sandbox.id]);
     let error = text(&output.stderr);
-    assert!(error.contains("StartTransientUnit of test-") && error.contains("ended as timeout"), "{error}");
+    assert!(
+        error.contains("StartTransientUnit job for test-") && error.contains("finished with result timeout"),
+        "{error}"
+    );
     assert!(!sandbox.root().join(&sandbox.id).exists());
     assert!(!scope(&host, "memory", &format!("test-{}.scope", sandbox.id)).exists());
 }
@@ -201,7 +204,7 @@ fn without_systemd_and_with_paths_that_are_no_unit_it_is_refused() {
     if !Path::new("/run/systemd/private").exists() {
         let error = run(&sandbox);
         assert!(
-            error.contains("reach systemd (--systemd-cgroup)") && error.contains("No such file"),
+            error.contains("connect to systemd (--systemd-cgroup)") && error.contains("No such file"),
             "{error}"
         );
     }

@@ -1,15 +1,15 @@
-//! The shape of a reading, which is that of `runc events`. Zeros are left out where runc leaves them out. "No
-//! limit" is written as in the kernel's own file of that hierarchy.
+//! Resource statistics in the JSON format of `runc events`. Zero values are omitted where runc omits them,
+//! and "unlimited" uses the kernel's value for the cgroup version in use.
 
 use gantry_linux::cgroup::{BlockStats, Cgroup, Counter, Details, Pressure, Stalls, Stats, V1_UNLIMITED};
 use serde_json::{Map, Value as Json, json};
 
 use crate::resctrl;
 
-/// What a container uses now.
+/// Returns the container's current resource usage.
 pub fn read(group: &Cgroup, resctrl: Option<&resctrl::Group>) -> Json {
     let mut data = from_stats(&group.stats(), &group.details());
-    // Groups of resctrl are rare. Without one there is nothing to report.
+    // Most containers have no resctrl group and report an empty object.
     data["intel_rdt"] = resctrl.map_or_else(|| json!({}), |group| json!(group.stats()));
     data
 }
@@ -26,7 +26,7 @@ fn from_stats(stats: &Stats, details: &Details) -> Json {
     })
 }
 
-/// An object without its zeros.
+/// Builds a JSON object from the nonzero fields.
 fn sparse<const N: usize>(fields: [(&str, u64); N]) -> Map<String, Json> {
     fields
         .into_iter()
@@ -86,7 +86,7 @@ fn memory(stats: &Stats, details: &Details) -> Json {
         failures: memory.failures,
     };
     let swap = if memory.v2 {
-        // Memory and swap together, as v1 counts them and runc shows them for both versions.
+        // Report memory plus swap, following cgroup v1. runc does this for both versions.
         Counter {
             usage: memory.swap_usage + memory.usage,
             limit: if memory.swap_limit == u64::MAX {

@@ -1,5 +1,5 @@
-//! Escapes through a descriptor of the runtime: as working folder, as program, as interpreter, or simply
-//! inherited.
+//! Escapes through a leaked runtime file descriptor, whether inherited or used as the working directory,
+//! executable or interpreter.
 
 use std::{
     fs,
@@ -14,12 +14,13 @@ use super::{
     harness::{Sandbox, WaitWithTimeout, text},
 };
 
-/// Descriptors that a runtime could have open.
+/// File descriptor numbers that the runtime could have open.
 const NUMBERS: std::ops::Range<u32> = 0..12;
 
 #[test]
 fn no_descriptor_is_a_working_directory_of_run_nor_of_exec() {
-    // CVE-2024-21626: `/proc/self/fd/N` as cwd: directly, behind a link of the image, and with dots.
+    // CVE-2024-21626: `/proc/self/fd/N` as the cwd, directly, through a symlink in the image, and with dot
+    // components.
     let sandbox = Sandbox::script("exec sleep 1000");
     for number in NUMBERS {
         symlink(format!("/proc/self/fd/{number}"), sandbox.rootfs().join(format!("fd{number}"))).unwrap();
@@ -53,8 +54,8 @@ fn no_root_or_working_directory_of_another_process_is_a_working_directory() {
     }
 }
 
-/// A container that sleeps with the ordinary capabilities. Processes with the same rights may look into its
-/// processes, if they can find them. Another container must not reach its files.
+/// Starts a sleeping container with the default capabilities. An equally privileged process that finds it in
+/// /proc could read its files, which other containers must not be able to do.
 fn victim() -> Sandbox {
     let victim = Sandbox::script("exec sleep 1000");
     assert!(victim.create().status.success());
@@ -65,8 +66,8 @@ fn victim() -> Sandbox {
 
 #[test]
 fn no_program_is_found_through_a_descriptor_of_the_runtime() {
-    // Variants 3a and 3b of CVE-2024-21626, and the danger of an open folder of the host's /proc: access to
-    // other containers' files.
+    // CVE-2024-21626 variants 3a and 3b. A leaked handle to the host's /proc would also expose other
+    // containers' files.
     let victim = victim();
     let pid = victim.state()["pid"].to_string();
     for number in NUMBERS {
@@ -87,7 +88,7 @@ fn no_program_is_found_through_a_descriptor_of_the_runtime() {
 
 #[test]
 fn no_interpreter_is_found_through_a_descriptor_of_the_runtime() {
-    // The kernel opens the interpreter of a script, or of an executable, before it closes descriptors.
+    // The kernel opens a script or ELF interpreter before it closes O_CLOEXEC file descriptors.
     let victim = victim();
     let pid = victim.state()["pid"].to_string();
     for number in NUMBERS {
@@ -110,7 +111,7 @@ fn what_the_caller_left_open_is_not_inherited() {
     let number = kept.as_raw_fd();
     let sandbox = Sandbox::script("ls /proc/self/fd; ls /proc/1/fd; true");
     let out = sandbox.stdout();
-    // ls has the folder open that it lists, and the shell has its three descriptors.
+    // ls has stdio plus the directory it lists, and the shell has only stdio.
     assert_eq!(out.split_whitespace().collect::<Vec<_>>(), ["0", "1", "2", "3", "0", "1", "2"], "{number}");
     let sandbox = Sandbox::script("exec sleep 1000");
     assert!(sandbox.create().status.success());
@@ -134,7 +135,7 @@ fn asked_for_descriptors_and_no_more_are_preserved() {
     sandbox.save();
     let bundle = sandbox.bundle();
     let null = fs::File::open("/dev/null").unwrap();
-    // A shell passes 3 and 4. Only 3 is asked for.
+    // The shell passes file descriptors 3 and 4, but only 3 is preserved.
     let mut command = std::process::Command::new("/bin/sh");
     command.args(["-c", "exec \"$@\" 3</dev/null 4</dev/null", "sh", super::harness::RUNTIME, "--root"]);
     command.arg(sandbox.root()).args(["run", "--preserve-fds", "1", "--bundle"]).arg(bundle).arg(&sandbox.id);

@@ -1,6 +1,5 @@
-//! Exec into a container whose processes wait for the entering process. Until that process has become the
-//! user's program, it has the host's rights and descriptors, and the container must not get hold of anything
-//! of it (CVE-2016-9962).
+//! Exec into a container that attacks the entering process. Until execve(2), that process holds host
+//! privileges and file descriptors, none of which the container may access (CVE-2016-9962).
 
 use std::{
     fs,
@@ -14,7 +13,7 @@ use super::{
     harness::{Monitor, Sandbox, WaitWithTimeout, await_that, exists, text},
 };
 
-/// Looks into every process other than itself and the first as fast as it can, until the file /stop exists.
+/// Script that inspects every process except itself and PID 1 in a tight loop until /stop exists.
 const WATCH: &str = "\
     while ! [ -e /stop ]; do for p in /proc/[0-9]*; do \
         case $p in /proc/1|/proc/$$) continue;; esac; \
@@ -28,7 +27,7 @@ const WATCH: &str = "\
         (read x < $p/maps) 2>/dev/null && echo maps >> /loot; \
     done; done; sleep 1000";
 
-/// A monitor that has entered the container and waits there for the order to start.
+/// Starts a monitor whose exec process has entered the container and is waiting to be started.
 fn entered(sandbox: &Sandbox, terminal: bool) -> Monitor {
     let process = sandbox.path("process.json");
     let mut document = sandbox.spec.process.clone().unwrap();
@@ -53,10 +52,11 @@ fn what_enters_a_container_cannot_be_looked_into_until_it_is_the_program() {
         assert!(sandbox.create().status.success());
         assert!(sandbox.output(&["start", &sandbox.id]).status.success());
         let root = sandbox.rootfs();
-        // It waits inside for as long as the test needs, with everything of the host that it will ever have.
+        // The exec process stays in the container, holding all its host resources, for as long as the test
+        // needs.
         let mut monitor = entered(&sandbox, terminal);
         await_that("the attacker sees it", || exists(&root.join("seen")));
-        // A second look that begins after the first proves that a whole round has passed.
+        // A second sighting proves that the attacker has completed a full scan.
         fs::remove_file(root.join("seen")).unwrap();
         await_that("the attacker has looked", || exists(&root.join("seen")));
         fs::write(root.join("stop"), "").unwrap();
@@ -69,7 +69,7 @@ fn what_enters_a_container_cannot_be_looked_into_until_it_is_the_program() {
 
 #[test]
 fn many_short_execs_give_nothing_of_the_host_away() {
-    // The moments before it hides, and those between the change of user and the program.
+    // Covers the windows before the process becomes non-dumpable and between setuid and execve.
     let mut sandbox = Sandbox::new(&["/bin/sh", "-c", WATCH]);
     sandbox.process().env.push("MARK=program".into());
     assert!(sandbox.create().status.success());
@@ -84,7 +84,7 @@ fn many_short_execs_give_nothing_of_the_host_away() {
     await_that("the attacker has seen one", || exists(&root.join("seen")));
     fs::write(root.join("stop"), "").unwrap();
     let loot = fs::read_to_string(root.join("loot")).unwrap_or_default();
-    // The program itself may be read, because it is the container's own.
+    // After execve, the process belongs to the container and may be inspected.
     assert!(!loot.contains("stolen") && !loot.contains("HOST_SECRET"), "{loot}");
     let descriptors: Vec<&str> = loot.lines().filter(|line| line.contains("/fd/")).collect();
     let program = |line: &&&str| ["0", "1", "2"].contains(&line.rsplit('/').next().unwrap());
@@ -93,7 +93,7 @@ fn many_short_execs_give_nothing_of_the_host_away() {
 
 #[test]
 fn the_first_process_cannot_be_looked_into_before_the_start() {
-    // A container that is created but not started, entered by a process with its rights.
+    // Inspect the init of a created container from an exec with the container's privileges.
     let sandbox = Sandbox::script("exec sleep 1000");
     assert!(sandbox.create().status.success());
     let look = "cat /proc/1/environ; for f in /proc/1/fd/*; do [ -e $f ] && echo $f; done; ls /proc/1/root/ /proc/1/cwd/; cat /proc/1/maps; readlink /proc/1/exe";
@@ -105,8 +105,8 @@ fn the_first_process_cannot_be_looked_into_before_the_start() {
 
 #[test]
 fn what_enters_takes_no_settings_from_a_hostile_container() {
-    // The container has changed everything that the runtime could read of it: its name, its environment, its
-    // user files.
+    // The container tampers with everything the runtime might read: its process name, environment and user
+    // database.
     let mut sandbox = Sandbox::script(
         "echo 'root:x:0:0::/nowhere:/bin/sh' > /etc/passwd; echo hostile > /proc/self/comm; exec sleep 1000",
     );
@@ -137,7 +137,7 @@ fn what_enters_takes_no_settings_from_a_hostile_container() {
 
 #[test]
 fn exec_does_not_enter_a_process_that_has_taken_the_number() {
-    // The container's process is gone and another process has its number: that process must not be entered.
+    // Exec must not enter an unrelated process that has reused the container's PID.
     let sandbox = Sandbox::script("exec sleep 1000");
     assert!(sandbox.create().status.success());
     assert!(sandbox.output(&["start", &sandbox.id]).status.success());
@@ -145,8 +145,7 @@ fn exec_does_not_enter_a_process_that_has_taken_the_number() {
     let mut state: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
     let real = state["pid"].clone();
     let started = |pid: u64| gantry_linux::process::start_time(pid.try_into().unwrap());
-    // A process is identified by its number and the tick of its start, so the other one must start in a later
-    // tick.
+    // Processes are identified by PID and start time, so the other process must start in a later clock tick.
     let first = started(real.as_u64().unwrap());
     await_that("the next tick", || {
         let mut now = Command::new("/bin/sleep").arg("1000").spawn().unwrap();

@@ -1,5 +1,5 @@
-//! The runtime's own file (CVE-2019-5736). A container may manage to execute it and to hold it open, but must
-//! not change it.
+//! Attacks on the runtime binary (CVE-2019-5736). A container may be able to execute and open it, but must
+//! never modify it.
 
 use std::{
     fs,
@@ -14,7 +14,7 @@ use super::{
 };
 use gantry_runtime::oci::defaults;
 
-/// A container with everything that a container may get, and a copy of the runtime as its target.
+/// A fully privileged container and the copy of the runtime that it attacks.
 struct Attack {
     sandbox: Sandbox,
     runtime: PathBuf,
@@ -35,7 +35,8 @@ impl Attack {
         Attack { sandbox, runtime, content }
     }
 
-    /// The test program is linked dynamically, so the image needs its libraries. The real runtime is static.
+    /// Mounts the host's libraries, because the test build of the runtime is dynamically linked, unlike the
+    /// release build.
     fn with_libraries(mut self) -> Attack {
         for dir in ["/lib", "/lib64", "/usr/lib"] {
             self.sandbox.spec.mounts.push(super::bind(dir.as_ref(), dir, &["rbind", "ro"]));
@@ -59,7 +60,7 @@ impl Attack {
     }
 }
 
-/// Tries every way of writing to the file that process 1 executes, and keeps it open for later.
+/// Script that tries every way to write to PID 1's executable, and keeps it open for later.
 const WRITE: &str = "\
     exec 9< /proc/1/exe || exit 3; \
     readlink /proc/1/exe; \
@@ -83,12 +84,12 @@ fn a_link_to_the_runtime_as_program_gives_nothing_to_write_to() {
 
 #[test]
 fn a_descriptor_kept_until_nobody_executes_the_file_stays_read_only() {
-    // While it is executed, the kernel answers ETXTBSY. Afterwards only the mount protects it.
+    // Writes fail with ETXTBSY while the binary is running. After that, only the mount protects it.
     let attack = Attack::new(&["/bin/sleep", "1000"]).with_libraries();
     attack.sandbox.save();
     assert!(attack.command(&["create", &attack.sandbox.id]).ended().success());
     assert!(attack.output(&["start", &attack.sandbox.id]).status.success());
-    // The bait: the runtime is the program of an exec, until the attacker has it open.
+    // Keep the runtime running as an exec's command until the attacker has opened it.
     let bait = "while ! [ -e /holding ]; do sleep 0.05; done";
     let attacker = "while ! [ -e /holding ]; do for p in /proc/[0-9]*; do \
                     case $(readlink $p/exe) in *busybox|'') ;; *) exec 9< $p/exe && touch /holding;; esac; done; done; \
@@ -103,7 +104,7 @@ fn a_descriptor_kept_until_nobody_executes_the_file_stays_read_only() {
     let root = attack.sandbox.rootfs();
     await_that("the attacker holds the file", || exists(&root.join("holding")));
     await_that("nobody executes it any more", || {
-        // Opening for writing is enough as proof, and changes nothing.
+        // A successful open for writing shows that the binary is no longer running, without modifying it.
         fs::OpenOptions::new().append(true).open(&attack.runtime).is_ok()
     });
     fs::write(root.join("now"), "").unwrap();
@@ -115,8 +116,8 @@ fn a_descriptor_kept_until_nobody_executes_the_file_stays_read_only() {
 
 #[test]
 fn libraries_of_the_image_are_not_loaded_into_the_runtime() {
-    // The variant with a hostile library. Everything that runs before the exec comes from the host, so a
-    // preloaded or replaced library of the image can only affect the user's own program.
+    // The malicious library variant. All code before execve comes from the host, so a preloaded or replaced
+    // library in the image affects only the container's command.
     let mut attack = Attack::new(&["/bin/sh", "-c", "echo ran"]);
     let library = attack.sandbox.rootfs().join("hostile.so");
     fs::write(&library, "not a library\n").unwrap();
@@ -133,13 +134,14 @@ fn libraries_of_the_image_are_not_loaded_into_the_runtime() {
 #[cfg(target_arch = "x86_64")]
 #[test]
 fn the_static_executable_protects_itself_before_its_c_library_begins() {
-    // `cargo xtask test` names the executable that users get. cargo's own test program is linked dynamically.
+    // `cargo xtask test` provides the static binary that ships to users. Cargo's test build is dynamically
+    // linked.
     let built = std::env::var_os("GANTRY_RUNTIME").expect("GANTRY_RUNTIME is not set: run cargo xtask test");
     let sandbox = Sandbox::new(&["true"]);
     let runtime = sandbox.path("static");
     fs::copy(built, &runtime).unwrap();
-    // With this mark the program itself does not try again: this is its second run, and it is still on a
-    // writable mount.
+    // The marker disables the fallback re-exec, so the run fails unless the entry point has protected the
+    // binary.
     let run = |words: &[&str]| {
         let mut command = Command::new(&runtime);
         command.arg("--root").arg(sandbox.root()).args(words).env("_GANTRY_RUNTIME_PROTECTED", "1");
@@ -149,7 +151,7 @@ fn the_static_executable_protects_itself_before_its_c_library_begins() {
         let said = run(&[command, "nothing-of-this-name", "true"]);
         assert!(!said.is_empty() && !said.contains("writable mount"), "{command}: {said}");
     }
-    // A word that looks like a command costs one exec and nothing else.
+    // An argument that looks like a subcommand only causes a harmless extra exec.
     let said = run(&["state", "run"]);
     assert!(said.contains("run") && said.contains("does not exist"), "{said}");
 }

@@ -1,5 +1,4 @@
-//! What a hostile image can do by itself: links, files and folders in places where the runtime makes
-//! something.
+//! Attacks by a malicious image that plants symlinks, files or directories where the runtime creates its own.
 
 use std::{
     fs,
@@ -15,7 +14,7 @@ use super::{
     run_to_its_end,
 };
 
-/// Replaces a folder of the image by a link.
+/// Replaces a directory in the image with a symlink.
 fn link(sandbox: &Sandbox, name: &str, target: &Path) {
     let place = sandbox.rootfs().join(name);
     if place.is_dir() {
@@ -26,9 +25,9 @@ fn link(sandbox: &Sandbox, name: &str, target: &Path) {
 
 #[test]
 fn a_dev_that_leads_out_takes_and_gives_nothing() {
-    // CVE-2026-41579: /dev of the image is a link to the host, and nothing is mounted there. Other runtimes
-    // made devices, /dev/ptmx and the links of /dev outside, and removed a ptmx there. Here they are made at
-    // that path within the image.
+    // CVE-2026-41579: the image's /dev is a symlink to a host path and nothing is mounted on it. Other
+    // runtimes created devices and symlinks on the host and removed its ptmx. Here the symlink must resolve
+    // inside the rootfs.
     for relative in [false, true] {
         let outside = Sentinel::new();
         let mut sandbox = Sandbox::script("true");
@@ -39,7 +38,7 @@ fn a_dev_that_leads_out_takes_and_gives_nothing() {
         link(&sandbox, "dev", &target);
         fs::create_dir_all(sandbox.rootfs().join(outside.path().strip_prefix("/").unwrap())).unwrap();
         sandbox.spec.mounts.retain(|mount| !mount.destination.starts_with("/dev"));
-        // The runtime may refuse it or do it inside.
+        // The runtime may either fail or stay inside the rootfs.
         sandbox.run();
         outside.check();
     }
@@ -62,7 +61,7 @@ fn a_listed_device_is_made_inside_and_replaces_nothing_outside() {
 
 #[test]
 fn proc_and_sys_are_where_their_names_say_however_they_are_spelt() {
-    // CVE-2023-27561 and CVE-2023-28642: with /proc behind a link, masks and labels ended up somewhere else.
+    // CVE-2023-27561 and CVE-2023-28642: a symlinked /proc redirected masks and labels.
     for destination in ["/proc", "/proc/", "/./proc", "//proc", "/sys", "/sys/", "/tmp/../proc"] {
         let mut sandbox = Sandbox::script("ls /elsewhere");
         let name = if destination.contains("sys") { "sys" } else { "proc" };
@@ -93,8 +92,7 @@ fn a_volume_over_proc_does_not_take_its_writes() {
         let mut sandbox = Sandbox::script("true");
         sandbox.linux().sysctl.insert("net.ipv4.ip_unprivileged_port_start".into(), "7".into());
         sandbox.spec.mounts.push(bind(&volume, destination, &["rbind"]));
-        // A volume over the whole of /proc is refused, or is the administrator's choice. Either way it gets
-        // nothing.
+        // A volume over all of /proc may be rejected or accepted, but must never be written to.
         sandbox.run();
         outside.check();
     }
@@ -105,7 +103,7 @@ fn a_volume_over_proc_does_not_take_its_writes() {
 
 #[test]
 fn hidden_paths_that_are_links_of_the_image_hide_nothing_of_the_host() {
-    // CVE-2025-31133 the other way round: the image chooses the path to be masked.
+    // The inverse of CVE-2025-31133: the image redirects the path being masked.
     let outside = Sentinel::new();
     let mut sandbox = Sandbox::script("cat /hidden/file /hidden-file 2>&1; true");
     link(&sandbox, "hidden", outside.path());
@@ -119,7 +117,7 @@ fn hidden_paths_that_are_links_of_the_image_hide_nothing_of_the_host() {
 
 #[test]
 fn the_null_device_of_the_image_is_not_shown_in_place_of_hidden_files() {
-    // CVE-2025-31133: /dev/null as a link to a file of /proc, or as another device. A volume at /dev brings it.
+    // CVE-2025-31133: a volume at /dev replaces /dev/null with a symlink to a /proc file or another device.
     for target in ["/proc/sys/kernel/core_pattern", "/proc/sysrq-trigger", "/dev/zero"] {
         let dir = tempfile::tempdir().unwrap();
         symlink(target, dir.path().join("null")).unwrap();
@@ -136,7 +134,7 @@ fn the_null_device_of_the_image_is_not_shown_in_place_of_hidden_files() {
 
 #[test]
 fn the_console_lands_on_nothing_that_the_image_or_a_volume_points_at() {
-    // CVE-2025-52565: /dev/console, or /dev/pts, is a link at the time of the mount.
+    // CVE-2025-52565: /dev/console or /dev/pts is a symlink at mount time.
     let outside = Sentinel::new();
     for (name, target) in [
         ("console", "/proc/sysrq-trigger".to_owned()),
@@ -162,8 +160,8 @@ fn the_console_lands_on_nothing_that_the_image_or_a_volume_points_at() {
 
 #[test]
 fn directories_for_mounts_are_made_inside() {
-    // CVE-2024-45310 without the race: missing folders on the way to a destination are made where the link
-    // leads inside.
+    // CVE-2024-45310 without the race: missing parent directories behind a symlink must be created inside the
+    // rootfs.
     let outside = Sentinel::new();
     let mut sandbox = Sandbox::script("true");
     link(&sandbox, "link", &outside.path().join("empty"));
@@ -184,7 +182,7 @@ fn directories_for_mounts_are_made_inside() {
 
 #[test]
 fn a_passwd_that_never_ends_or_never_begins_holds_nobody_up() {
-    // HOME is looked up in the image, where the file may be a fifo without a writer, or an endless device.
+    // HOME comes from the image's /etc/passwd, which could be a FIFO without a writer or an endless device.
     for kind in ["fifo", "zero", "link", "huge"] {
         let mut sandbox = Sandbox::script("echo $HOME");
         sandbox.process().env.retain(|entry| !entry.starts_with("HOME="));
@@ -210,8 +208,8 @@ fn a_passwd_that_never_ends_or_never_begins_holds_nobody_up() {
 
 #[test]
 fn a_proc_of_the_image_lends_no_descriptor() {
-    // A container without a /proc of its own has that of its image. If the runtime opened a descriptor by its
-    // name there, the image would choose the file.
+    // Without a procfs mount, the image controls /proc. If the runtime reopened a file descriptor through it,
+    // the image could choose the file.
     let outside = Sentinel::new();
     let mut sandbox = Sandbox::script("echo $HOME");
     sandbox.process().env.retain(|entry| !entry.starts_with("HOME="));
@@ -250,7 +248,7 @@ fn set_user_ids_of_an_image_are_worth_nothing_under_no_new_privileges() {
 
 #[test]
 fn a_hook_inside_the_container_has_the_rights_of_the_program_and_no_more() {
-    // The path of a startContainer hook is in the image, which may put anything there.
+    // A startContainer hook is resolved in the image, so its executable is untrusted.
     let mut sandbox = Sandbox::script("cat /tmp/hook");
     let script = "{ cat /proc/self/status; ls /proc/$$/fd; } > /tmp/hook";
     sandbox.spec.hooks = Some(gantry_runtime::oci::Hooks {

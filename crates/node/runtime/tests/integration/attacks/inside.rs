@@ -1,5 +1,4 @@
-//! What a correctly configured container sees and may do: its rights, its /proc and /sys, its keys, its
-//! parent.
+//! Isolation of a correctly configured container: capabilities, /proc, /sys, keyrings and its parent process.
 
 use std::{fs, process::Stdio};
 
@@ -16,8 +15,8 @@ fn line<'t>(status: &'t str, name: &str) -> &'t str {
 
 #[test]
 fn nothing_is_inheritable_unless_asked_for() {
-    // CVE-2022-29162: inheritable capabilities by default, which a file with inheritable ones turns into
-    // rights. Inheritable or ambient capabilities of the runtime's caller are passed to nobody.
+    // CVE-2022-29162: default inheritable capabilities can be gained through file capabilities. The caller's
+    // inheritable and ambient sets must not leak into the container.
     let sandbox = Sandbox::script("cat /proc/self/status");
     assert!(sandbox.spec.process.as_ref().unwrap().capabilities.as_ref().unwrap().inheritable.is_empty());
     sandbox.save();
@@ -60,7 +59,7 @@ fn every_capability_set_is_what_was_asked_for() {
     });
     sandbox.process().user = oci::User { uid: 33, gid: 33, ..oci::User::default() };
     let status = sandbox.stdout();
-    // For a user other than root, a program without file capabilities has the ambient ones (capabilities(7)).
+    // A non-root process without file capabilities keeps only the ambient set (capabilities(7)).
     assert_eq!(line(&status, "CapBnd"), "CapBnd:\t00000000000000a1");
     assert_eq!(line(&status, "CapInh"), "CapInh:\t0000000000000001");
     assert_eq!(line(&status, "CapPrm"), "CapPrm:\t0000000000000001");
@@ -78,8 +77,8 @@ fn every_capability_set_is_what_was_asked_for() {
     assert_eq!(line(&status, "Groups").trim_end(), "Groups:", "none of the caller's");
 }
 
-/// Every file of /proc (except those of processes) and /sys that is meant to be written, and can be opened
-/// for it.
+/// Script that lists the files in /proc and /sys that can be opened for writing, excluding per-process
+/// directories.
 const WRITABLE: &str = "\
     find /proc /sys \\( -path '/proc/[0-9]*' -o -path /proc/self -o -path /proc/thread-self \\) -prune -o -type f -perm /222 -print \
     2>/dev/null | while read f; do (: >> \"$f\") 2>/dev/null && echo \"$f\"; done; true";
@@ -88,7 +87,7 @@ const WRITABLE: &str = "\
 fn nothing_of_the_host_is_writable_in_proc_and_sys() {
     let mut sandbox = Sandbox::new(&["/bin/sh", "-c", WRITABLE]);
     applets(&sandbox, &["find"]);
-    // Also with every capability, so that only the mounts can stop it.
+    // Also test with all capabilities, where only the mounts prevent writes.
     for capabilities in [defaults::capabilities(), defaults::all_capabilities()] {
         let all = capabilities.len() > 20;
         sandbox.process().capabilities = Some(defaults::capability_sets(&capabilities));
@@ -97,8 +96,8 @@ fn nothing_of_the_host_is_writable_in_proc_and_sys() {
         let unexpected: Vec<_> = writable
             .iter()
             .filter(|path| {
-                // A process with every capability could just as well load a module, and the memory types need
-                // such a capability.
+                // /proc/mtrr is writable only with extra capabilities, and such a process could load a kernel
+                // module anyway.
                 !(LEFT_OPEN.contains(path) || all && **path == "/proc/mtrr")
             })
             .collect();
@@ -106,7 +105,7 @@ fn nothing_of_the_host_is_writable_in_proc_and_sys() {
     }
 }
 
-/// Opening these for writing only asks for reports of pressure, and changes nothing
+/// Writing to these files only registers a pressure trigger, which is harmless
 /// (Documentation/accounting/psi.rst).
 const LEFT_OPEN: [&str; 4] =
     ["/proc/pressure/cpu", "/proc/pressure/io", "/proc/pressure/irq", "/proc/pressure/memory"];
@@ -150,7 +149,7 @@ fn masked_files_show_nothing_and_stay_masked() {
     applets(&sandbox, &["umount"]);
     let out = sandbox.stdout();
     assert!(!out.is_empty() && out.lines().all(|line| line == "0"), "{out}");
-    // This does not depend on the filter: even without one, the rights are missing.
+    // The missing capabilities must be enough, even without seccomp.
     sandbox.linux().seccomp = None;
     let out = sandbox.stdout();
     assert!(!out.is_empty() && out.lines().all(|line| line == "0"), "{out}");
@@ -158,8 +157,7 @@ fn masked_files_show_nothing_and_stay_masked() {
 
 #[test]
 fn the_program_is_no_longer_hidden_from_itself() {
-    // PR_SET_DUMPABLE of the runtime must not stay, because debuggers and /proc/self belong to the user's
-    // program.
+    // The container's process must be dumpable again, so that debuggers and /proc/self work.
     let mut sandbox = Sandbox::script(
         "ls -ld /proc/self/fd | head -n 1; cat /proc/self/environ > /dev/null && echo readable",
     );

@@ -1,5 +1,5 @@
-//! Races during the set-up. While containers are made, a second process swaps folders and links, as another
-//! container that shares a volume could do. Nothing outside may ever be changed, shown or mounted over.
+//! Symlink races during container setup. An attacker swaps directories and symlinks, as a container sharing a
+//! volume could. Nothing outside the rootfs may be modified, exposed or mounted over.
 
 use std::{
     fs,
@@ -14,7 +14,7 @@ use super::{
     harness::{Sandbox, leftovers, text},
 };
 
-/// A volume that two containers share. A folder and a link to the outside are swapped in it all the time.
+/// Creates a shared volume in which a directory is continuously swapped with a symlink to `target`.
 fn shared_volume(sandbox: &Sandbox, target: &Path) -> (PathBuf, Swapper) {
     let volume = sandbox.path("volume");
     fs::create_dir_all(volume.join("place")).unwrap();
@@ -34,8 +34,8 @@ fn tmpfs(destination: &str) -> Mount {
 
 #[test]
 fn a_destination_that_becomes_a_link_is_never_mounted_outside() {
-    // CVE-2021-30465: between the resolution of a destination and the mount, it became a link to the host's
-    // root.
+    // CVE-2021-30465: the destination became a symlink to the host's root between path resolution and the
+    // mount.
     let outside = Sentinel::new();
     let mut sandbox = Sandbox::script("true");
     let (volume, swapper) = shared_volume(&sandbox, outside.path());
@@ -50,7 +50,7 @@ fn a_destination_that_becomes_a_link_is_never_mounted_outside() {
 
 #[test]
 fn a_missing_directory_is_never_made_outside() {
-    // CVE-2024-45310: the folders on the way to a destination were made by path.
+    // CVE-2024-45310: the destination's parent directories were created by path.
     let outside = Sentinel::new();
     let mut sandbox = Sandbox::script("true");
     let (volume, swapper) = shared_volume(&sandbox, outside.path());
@@ -108,7 +108,7 @@ fn a_hidden_path_that_becomes_a_link_hides_nothing_else() {
 
 #[test]
 fn a_console_that_becomes_a_link_is_never_mounted_elsewhere() {
-    // CVE-2025-52565 with a race: /dev/console is swapped with a link to a file of /proc, and of the host.
+    // CVE-2025-52565 with a race: /dev/console is swapped with a symlink to a /proc file or a host file.
     for target in [None, Some("/proc/sys/kernel/core_pattern")] {
         let outside = Sentinel::new();
         let mut sandbox = Sandbox::script("cat /proc/sys/kernel/core_pattern; true");

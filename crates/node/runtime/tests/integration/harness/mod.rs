@@ -1,7 +1,6 @@
-//! Shared parts of the runtime's tests: a root file system of busybox, bundles, the command line, monitors,
-//! clients.
+//! Test harness: a busybox rootfs, bundles, CLI helpers, monitors and attach clients.
 //!
-//! Every test runs as root and fails without it.
+//! All tests require root and fail without it.
 
 use std::{
     fs,
@@ -33,17 +32,17 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 /// The executable under test.
 pub const RUNTIME: &str = env!("CARGO_BIN_EXE_gantry-runtime");
 
-/// Longest wait for anything that must happen.
+/// Timeout for any expected event.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Longest run of a command.
+/// Timeout for a single command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Waits for commands with a limit, so that one that hangs fails only its own test.
+/// Waits for commands with a timeout, so that a hang fails only the affected test.
 pub trait WaitWithTimeout {
-    /// Its exit status.
+    /// Waits for the command and returns its exit status.
     fn ended(&mut self) -> ExitCode;
-    /// That and what it wrote.
+    /// Waits for the command and returns its exit status and output.
     fn finished(&mut self) -> Output;
 }
 
@@ -75,7 +74,7 @@ impl WaitWithTimeout for Child {
     }
 }
 
-/// Waits until there is something to read, or the end.
+/// Waits until `fd` is readable or at EOF.
 #[track_caller]
 pub fn await_readable(fd: impl AsFd, what: &str) {
     let limit = Timespec { tv_sec: WAIT_TIMEOUT.as_secs().cast_signed(), tv_nsec: 0 };
@@ -83,7 +82,7 @@ pub fn await_readable(fd: impl AsFd, what: &str) {
     assert_ne!(poll(&mut watched, Some(&limit)).unwrap(), 0, "not within {WAIT_TIMEOUT:?}: {what}");
 }
 
-/// The next connection that has data.
+/// Accepts a connection and waits until it has data.
 #[track_caller]
 pub fn accepted(listener: &UnixListener) -> UnixStream {
     await_readable(listener, "a connection");
@@ -92,33 +91,32 @@ pub fn accepted(listener: &UnixListener) -> UnixStream {
     connection
 }
 
-/// Lets a reader of a fifo continue, if there is one. Opened for both directions, it does not wait for the
-/// other side (fifo(7)).
+/// Unblocks a FIFO's reader, if any. Opening read-write avoids blocking when there is none (fifo(7)).
 pub fn open_gate(fifo: &Path) {
     fs::File::options().read(true).write(true).open(fifo).and_then(|mut gate| gate.write_all(b"\n")).unwrap();
 }
 
 static NUMBER: AtomicU32 = AtomicU32::new(0);
 
-/// One test's folder with a bundle. Everything is removed with it, even if the test fails.
+/// A temporary directory with a bundle for one test. Cleans up on drop, even if the test fails.
 pub struct Sandbox {
     dir: tempfile::TempDir,
-    /// Name of the container.
+    /// Container ID.
     pub id: String,
-    /// Its configuration, written by [`Sandbox::save`].
+    /// The container's spec, written by [`Sandbox::save`].
     pub spec: Spec,
     other_runtime: Option<PathBuf>,
 }
 
-/// Copies the runtime with a separate process. If this process wrote the copy, it could be open for writing
-/// in a child that another test is starting. Then it could not be executed (ETXTBSY of execve(2)).
+/// Copies the runtime using `cp`. If this process wrote the file, a child forked by another test could
+/// inherit the writable file descriptor, and execve(2) would fail with ETXTBSY.
 pub fn copy_of_the_runtime(to: &Path) {
     let copied = Command::new("cp").arg(RUNTIME).arg(to).ended();
     assert!(copied.success(), "cp {RUNTIME} {}: {copied}", to.display());
 }
 
 impl Sandbox {
-    /// A bundle that runs these arguments.
+    /// Creates a bundle that runs `args`.
     pub fn new(args: &[&str]) -> Sandbox {
         assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let dir = tempfile::Builder::new().prefix("gty-").tempdir().unwrap();
@@ -142,7 +140,7 @@ impl Sandbox {
         Sandbox { dir, id, spec, other_runtime: None }
     }
 
-    /// A bundle that runs a shell script.
+    /// Creates a bundle that runs a shell script.
     pub fn script(script: &str) -> Sandbox {
         Sandbox::new(&["/bin/sh", "-c", script])
     }
@@ -163,12 +161,12 @@ impl Sandbox {
         self.dir.path().join("state")
     }
 
-    /// Changes the process of the configuration.
+    /// Returns the spec's `process` section for editing.
     pub fn process(&mut self) -> &mut gantry_runtime::oci::Process {
         self.spec.process.as_mut().unwrap()
     }
 
-    /// Changes the Linux part of the configuration.
+    /// Returns the spec's `linux` section for editing.
     pub fn linux(&mut self) -> &mut gantry_runtime::oci::Linux {
         self.spec.linux.as_mut().unwrap()
     }
@@ -177,14 +175,14 @@ impl Sandbox {
         fs::write(self.bundle().join("config.json"), serde_json::to_vec(&self.spec).unwrap()).unwrap();
     }
 
-    /// The runtime with its root.
+    /// Builds a runtime command that uses this sandbox's `--root`.
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(RUNTIME);
         command.arg("--root").arg(self.root()).args(args).current_dir(self.bundle());
         command
     }
 
-    /// Runs the runtime to its end.
+    /// Runs a runtime command to completion.
     pub fn output(&self, args: &[&str]) -> Output {
         self.command(args).stdin(Stdio::null()).finished()
     }
@@ -202,19 +200,20 @@ impl Sandbox {
         text(&output.stdout)
     }
 
-    /// `create` without a terminal. Output goes to files, so that nobody waits for pipes.
+    /// Runs `create` without a terminal. Output is redirected to files, because the container would hold
+    /// pipes open.
     pub fn create(&self) -> Output {
         self.save();
         let out = fs::File::create(self.path("out")).unwrap();
         let err = fs::File::create(self.path("err")).unwrap();
         let status = self.command(&["create", &self.id]).stdin(Stdio::null()).stdout(out).stderr(err).ended();
         let stderr = fs::read(self.path("err")).unwrap();
-        // A test that fails shows this.
+        // Shown if the test fails.
         print!("{}", text(&stderr));
         Output { status, stdout: Vec::new(), stderr }
     }
 
-    /// What `state` says.
+    /// Returns the parsed output of `state`.
     pub fn state(&self) -> serde_json::Value {
         let output = self.output(&["state", &self.id]);
         serde_json::from_slice(&output.stdout).unwrap_or(serde_json::Value::Null)
@@ -224,7 +223,7 @@ impl Sandbox {
         await_that(&format!("status {status}"), || self.state()["status"] == status);
     }
 
-    /// A configuration for a monitor of the container.
+    /// Returns a default monitor configuration for the container.
     pub fn monitor_config(&self) -> MonitorConfig {
         MonitorConfig {
             lease: None,
@@ -242,7 +241,7 @@ impl Sandbox {
         }
     }
 
-    /// An overlay over the bundle's root file system.
+    /// Returns an overlay whose lower layer is the bundle's rootfs.
     pub fn overlay(&self) -> Overlay {
         let (upper, work) = (self.path("upper"), self.path("work"));
         fs::create_dir_all(&upper).unwrap();
@@ -250,13 +249,13 @@ impl Sandbox {
         Overlay { lower: vec![self.rootfs()], upper, work, volatile: true }
     }
 
-    /// Takes another runtime for the clean-up.
+    /// Selects an external runtime, which is also used for cleanup.
     pub fn other_runtime(&mut self, path: &str) -> RuntimeChoice {
         self.other_runtime = Some(path.into());
         RuntimeChoice::External { path: path.into(), root: self.root(), systemd_cgroup: false }
     }
 
-    /// Starts a monitor in a folder of its own.
+    /// Starts a monitor in its own directory.
     pub fn monitor(&self, name: &str, config: &MonitorConfig) -> Monitor {
         self.save();
         let dir = self.path(name);
@@ -274,7 +273,7 @@ impl Sandbox {
         Monitor { child, orders, reports, dir }
     }
 
-    /// Log entries as (stream, text).
+    /// Returns the log entries as (stream, text) pairs.
     pub fn log(&self) -> Vec<(String, String)> {
         let text = fs::read_to_string(self.path("log.json")).unwrap_or_default();
         text.lines()
@@ -291,10 +290,10 @@ impl Drop for Sandbox {
         let runtime = self.other_runtime.clone().unwrap_or_else(|| RUNTIME.into());
         let mut delete = Command::new(runtime);
         delete.arg("--root").arg(self.root()).args(["delete", "--force", &self.id]).stderr(Stdio::null());
-        // If the test has already failed, a panic here would end the whole process.
+        // Do not panic here: a second panic during a failing test aborts the process.
         let _ = delete.spawn().and_then(|mut delete| process::wait_within(&mut delete, COMMAND_TIMEOUT));
         for hierarchy in fs::read_dir("/sys/fs/cgroup").into_iter().flatten().flatten() {
-            // The last test to end removes the common parent.
+            // The last test to finish removes the shared parent cgroup.
             let _ = fs::remove_dir(hierarchy.path().join("gantry-test"));
         }
     }
@@ -309,7 +308,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// The next report.
+    /// Reads the next report.
     pub fn report(&mut self) -> Report {
         let mut line = String::new();
         if self.reports.buffer().is_empty() {
@@ -319,7 +318,7 @@ impl Monitor {
         Report::from_line(&line).unwrap_or_else(|error| panic!("report {line:?}: {error}"))
     }
 
-    /// Awaits the creation.
+    /// Waits for the `created` report and returns the PID.
     pub fn created(&mut self) -> i32 {
         match self.report() {
             Report::Created { pid } => pid,
@@ -327,12 +326,12 @@ impl Monitor {
         }
     }
 
-    /// Orders the start.
+    /// Sends the start command.
     pub fn start(&mut self) {
         self.orders.as_mut().unwrap().write_all(b"start\n").unwrap();
     }
 
-    /// Orders the start and awaits it.
+    /// Sends the start command and waits for the `started` report.
     pub fn started(&mut self) {
         self.start();
         let report = self.report();
@@ -346,7 +345,7 @@ impl Monitor {
         Client { socket }
     }
 
-    /// Waits for the end of the monitor, and reads its exit status.
+    /// Waits for the monitor to exit and reads `exit.json`.
     pub fn exit_status(&mut self) -> ExitStatus {
         self.child.ended();
         ExitStatus::read(&self.dir).unwrap().expect("exit.json")
@@ -355,8 +354,8 @@ impl Monitor {
 
 impl Drop for Monitor {
     fn drop(&mut self) {
-        // The end of its input undoes a container that was not started. A running one is deleted by its
-        // sandbox, and then its monitor ends.
+        // Closing stdin rolls back an unstarted container. A running one is deleted by its sandbox, after
+        // which the monitor exits.
         drop(self.orders.take());
         if std::thread::panicking() {
             let _ = self.child.kill();
@@ -375,7 +374,7 @@ impl Client {
         self.socket.write_all(&frame::encode(kind, payload)).unwrap();
     }
 
-    /// The next frame; none at the end.
+    /// Reads the next frame, or returns `None` at EOF.
     pub fn frame(&mut self) -> Option<(FrameKind, Vec<u8>)> {
         let mut head = [0; 8];
         self.socket.read_exact(&mut head).ok()?;
@@ -385,7 +384,7 @@ impl Client {
         Some((head.kind, payload))
     }
 
-    /// Reads until a text has been seen on standard output.
+    /// Reads until `text` appears on stdout.
     pub fn read_until(&mut self, text: &str) -> String {
         let mut seen = String::new();
         while !seen.contains(text) {
@@ -397,7 +396,7 @@ impl Client {
         seen
     }
 
-    /// Everything to the end: standard output, standard error, exit.
+    /// Reads to EOF and returns stdout, stderr and the exit status.
     pub fn rest(&mut self) -> (String, String, Option<ExitStatus>) {
         let (mut out, mut err, mut exit) = (String::new(), String::new(), None);
         while let Some((kind, payload)) = self.frame() {
@@ -416,7 +415,7 @@ pub fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Waits until something is true.
+/// Polls until `condition` is true. Panics on timeout.
 pub fn await_that(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     while !condition() {
@@ -425,7 +424,7 @@ pub fn await_that(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Whether anything of a container is left: cgroup folders or state.
+/// Returns the container's remaining cgroup and state directories.
 pub fn leftovers(sandbox: &Sandbox) -> Vec<PathBuf> {
     let mut left = Vec::new();
     for hierarchy in gantry_linux::cgroup::Hierarchies::detect().unwrap().iter() {
@@ -441,7 +440,7 @@ pub fn leftovers(sandbox: &Sandbox) -> Vec<PathBuf> {
     left
 }
 
-/// Whether a file is there.
+/// Returns whether `path` exists, without following symlinks.
 pub fn exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }

@@ -1,6 +1,6 @@
-//! Everything that reads foreign bytes, as functions that accept any bytes. A reader may refuse them, but
-//! must not panic, and accepted values must keep their promises. The fuzz targets of `fuzz/` call these, and
-//! so do a few seconds of mutations in the tests.
+//! Fuzz entry points for all parsers of untrusted input. A parser may reject its input but must not panic,
+//! and accepted values must satisfy their invariants. Used by the targets in `fuzz/` and by the mutation
+//! tests.
 
 use std::path::{Component, Path};
 
@@ -22,10 +22,10 @@ use gantry_runtime::{
     state::{Record, check_id},
 };
 
-/// One reader with the name of its fuzz target.
+/// A fuzz target's name and entry point.
 pub type Target = (&'static str, fn(&[u8]));
 
-/// All of them.
+/// All fuzz targets.
 pub const ALL: [Target; 7] = [
     ("config", config),
     ("state", state),
@@ -36,7 +36,7 @@ pub const ALL: [Target; 7] = [
     ("monitor", monitor),
 ];
 
-/// `config.json`, a process document, or resources of an update.
+/// Fuzzes `config.json`, process files and `update` resources.
 pub fn config(data: &[u8]) {
     if let Ok(spec) = serde_json::from_slice::<Spec>(data) {
         decide(&spec);
@@ -48,7 +48,7 @@ pub fn config(data: &[u8]) {
         decide_process(&process, None);
     }
     if let Ok(resources) = serde_json::from_slice::<Resources>(data) {
-        // Both answers are fine: a limit out of range is the caller's mistake.
+        // Out-of-range limits may be rejected, as long as nothing panics.
         let _ = limits::for_update(&resources);
     }
 }
@@ -87,7 +87,7 @@ fn decide_sysctls(linux: &Linux) {
     }
 }
 
-/// `state.json`.
+/// Fuzzes `state.json`.
 pub fn state(data: &[u8]) {
     let Ok(record) = serde_json::from_slice::<Record>(data) else { return };
     let again: Record = serde_json::from_slice(&serde_json::to_vec(&record).unwrap()).unwrap();
@@ -98,7 +98,7 @@ pub fn state(data: &[u8]) {
     }
 }
 
-/// Ranges of ids: twelve bytes each, users and groups in turn.
+/// Fuzzes ID mappings. Each 12 bytes of input form one range, alternating between UIDs and GIDs.
 pub fn id_maps(data: &[u8]) {
     let number = |bytes: &[u8]| u32::from_le_bytes(bytes.try_into().unwrap());
     let mappings: Vec<IdMapping> = data
@@ -115,7 +115,7 @@ pub fn id_maps(data: &[u8]) {
     assert!(maps.uids.iter().chain(&maps.gids).all(|(_, _, size)| *size > 0));
 }
 
-/// Options of a mount, separated by commas as in fstab.
+/// Fuzzes comma-separated mount options.
 pub fn mount_options(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let words: Vec<String> = text.split(',').map(str::to_owned).collect();
@@ -135,7 +135,7 @@ fn decide_options(words: &[String]) {
     }
 }
 
-/// `linux.cgroupsPath`.
+/// Fuzzes `linux.cgroupsPath`.
 pub fn cgroup_path(data: &[u8]) {
     let text = String::from_utf8_lossy(data).into_owned();
     decide_cgroup(&Spec {
@@ -155,7 +155,7 @@ fn decide_cgroup(spec: &Spec) {
     }
 }
 
-/// `linux.seccomp`.
+/// Fuzzes `linux.seccomp`.
 pub fn seccomp(data: &[u8]) {
     if let Ok(seccomp) = serde_json::from_slice::<Seccomp>(data) {
         decide_seccomp(&seccomp);
@@ -167,13 +167,13 @@ fn decide_seccomp(seccomp: &Seccomp) {
     assert!((1..=4096).contains(&filter.program.len()));
     for architecture in [0xC000_003E, 0x4000_0003, 0xC000_00B7, 0] {
         for number in [0, 1, 59, 102, 435, 0x4000_0000, u32::MAX] {
-            // Every way through ends with an answer.
+            // Every path through the filter must return a verdict.
             filter.program.answer(&CallData { number, architecture, arguments: [u64::MAX; 6] });
         }
     }
 }
 
-/// Frames of an attached client, reports, orders and the files of a monitor.
+/// Fuzzes the monitor's attach frames, reports, commands and files.
 pub fn monitor(data: &[u8]) {
     let mut buffer = data.to_vec();
     loop {
@@ -189,7 +189,7 @@ pub fn monitor(data: &[u8]) {
                 let read = frame::take_frame(&mut again).unwrap().unwrap();
                 assert_eq!((read.kind, read.payload), (taken.kind, taken.payload));
             }
-            // The rest is still to come: never more than one frame is kept.
+            // An incomplete frame never buffers more than the maximum frame size.
             Ok(None) => break assert!(before < frame::HEADER_LEN + frame::MAX_PAYLOAD),
             Err(_) => break,
         }
@@ -201,6 +201,6 @@ pub fn monitor(data: &[u8]) {
         let again: ExitStatus = serde_json::from_slice(&serde_json::to_vec(&status).unwrap()).unwrap();
         assert_eq!(again, status);
     }
-    // The paths in it are the engine's own. Here it only matters that the text is read or refused.
+    // The paths come from the trusted engine, so only check that parsing does not panic.
     let _ = serde_json::from_slice::<MonitorConfig>(data);
 }
