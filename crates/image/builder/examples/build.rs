@@ -1,5 +1,7 @@
-//! Builds images without a daemon. It has as much of the docker client as suites of Dockerfiles need: `build`, `import`, `save`,
-//! `image inspect` and `rmi`. Needs root, and in GANTRY_LAB a folder for everything.
+//! Builds images without a daemon.
+//!
+//! Implements the subset of the Docker CLI that Dockerfile test suites use: `build`, `import`, `save`,
+//! `image inspect` and `rmi`. Requires root, and `GANTRY_LAB` must name the state directory.
 
 #[path = "../tests/integration/harness/mod.rs"]
 mod harness;
@@ -20,8 +22,8 @@ use std::sync::Arc;
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let dir = PathBuf::from(std::env::var_os("GANTRY_LAB").expect("GANTRY_LAB names a folder"));
-    fs::create_dir_all(&dir).expect("the folder");
+    let dir = PathBuf::from(std::env::var_os("GANTRY_LAB").expect("GANTRY_LAB must name a directory"));
+    fs::create_dir_all(&dir).expect("create the state directory");
     let images = Store::open(dir.join("images")).expect("the image store");
     match words.as_slice() {
         ["build", rest @ ..] => build(images, dir, rest),
@@ -94,7 +96,7 @@ fn build(images: Arc<Store>, dir: PathBuf, words: &[&str]) {
         let opening = dir.clone();
         let networks = tokio::task::spawn_blocking(move || open_networks(&opening)).await.expect("networks");
         let engine = open_engine(&dir, &monitor(), "gty-build", &images, &networks).await;
-        let dir = tempfile::tempdir_in(&dir).expect("a folder");
+        let dir = tempfile::tempdir_in(&dir).expect("create a temporary directory");
         let node = Node { dir, cgroup: "gty-build".to_owned(), engine, images, networks };
         let lab = TestNode { builder: open_builder(&node), node };
         let progress = ProgressWriter::new(|event| {

@@ -1,7 +1,7 @@
-//! Times builds on a node of their own: `cargo run --release -p gantry-builder --example pace`. Needs root, and in GANTRY_RUNTIME the
-//! static executable that a node really has.
+//! Benchmarks builds on a dedicated node: `cargo run --release -p gantry-builder --example pace`.
 //!
-//! The builds are those of `docker build` benchmarks, without a client.
+//! Runs the workloads of the `docker build` benchmarks without a client. Requires root, and `GANTRY_RUNTIME`
+//! must name the static runtime executable used in production.
 
 #[path = "../tests/integration/harness/mod.rs"]
 mod harness;
@@ -12,7 +12,7 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// A command in every second step.
+/// Returns a 20-step Dockerfile in which about every other step is a `RUN`.
 fn twenty(nonce: &str) -> String {
     let mut text = format!("FROM BASE\nWORKDIR /w\nRUN echo {nonce} >/n\n");
     for step in 0..7 {
@@ -34,7 +34,7 @@ async fn time(lab: &Arc<TestNode>, what: &str, client: &Client, dockerfile: &str
         images.put_built(&image.config, &image.layers, &[name], &Default::default())
     });
     put.await.expect("a thread").expect("an image");
-    println!("{what:<24}{:>8.1?}  and the image {:>8.1?}", built, begun.elapsed() - built);
+    println!("{what:<24}{:>8.1?}  image export {:>8.1?}", built, begun.elapsed() - built);
     for step in outcome.steps() {
         if let (Some(from), Some(to)) = (step.started, step.completed)
             && to.duration_since(from).as_millis() > 50
@@ -58,7 +58,7 @@ fn main() {
         let large = lab.client("large");
         for dir in 0..200 {
             let path = large.dir.join(format!("d{dir}"));
-            fs::create_dir(&path).expect("a folder");
+            fs::create_dir(&path).expect("create a directory");
             let write = |file| fs::write(path.join(format!("f{file}")), format!("{dir} {file:.>95}\n"));
             (0..100).for_each(|file| write(file).expect("a file"));
         }

@@ -1,9 +1,9 @@
-//! Attestations: statements about a built image, which stay with it wherever it goes.
+//! Build attestations, which are distributed together with the image.
 //!
-//! | statement | form |
+//! | Attestation | Format |
 //! |---|---|
-//! | how the image was made | in-toto's predicate `slsa.dev/provenance/v1` |
-//! | which packages are in it | an SPDX 2.3 document |
+//! | Provenance | in-toto predicate `slsa.dev/provenance/v1` |
+//! | SBOM | SPDX 2.3 document |
 
 mod packages;
 
@@ -22,33 +22,37 @@ use std::sync::Arc;
 
 const PROVENANCE: &str = "https://slsa.dev/provenance/v1";
 const SPDX: &str = "https://spdx.dev/Document";
-/// What a build of this kind is, as `buildType`.
+/// The SLSA `buildType` of a Dockerfile build.
 const BUILD_TYPE: &str = "urn:gantry:dockerfile:1";
 
-/// Which statements a client wants.
+/// The attestations to generate for a build.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Attestations {
-    /// How the image was made.
+    /// Level of detail of the provenance attestation, or `None` to omit it.
     pub provenance: Option<ProvenanceMode>,
-    /// The address by which others know who built it.
+    /// URI that identifies the builder in the provenance (`builder.id`).
     pub builder: String,
-    /// Which packages are in it.
+    /// Whether to generate an SBOM.
     pub packages: bool,
-    /// Whether nobody has asked for them.
+    /// Whether these settings are defaults that the client did not explicitly request.
     pub is_default: bool,
 }
 
-/// How much is told of a build.
+/// Level of detail of a provenance attestation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProvenanceMode {
-    /// Nothing that a user may have meant for the build only.
+    /// Omits potentially sensitive inputs such as build arguments.
     Min,
-    /// Build arguments and the Dockerfile, too.
+    /// Also includes the build arguments, the labels and the Dockerfile.
     Max,
 }
 
 impl Builder {
-    /// Makes the statements about an image. Where it will go is not known yet.
+    /// Generates the requested attestations for an image, independently of where it will be exported.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an SBOM is requested and the image cannot be mounted or scanned.
     pub async fn state(&self, built: &Arc<BuiltImage>, wanted: &Attestations) -> Result<Statements> {
         let mut all = Vec::new();
         if let Some(detail) = wanted.provenance {
@@ -57,11 +61,11 @@ impl Builder {
         }
         if wanted.packages {
             let (builder, image) = (self.clone(), Arc::clone(built));
-            let found = blocking("listing the packages of the image", move || {
+            let found = blocking("listing the image's packages", move || {
                 let shown = builder.show(&image.layers)?;
                 let failed = |error: &dyn std::error::Error| {
                     Cause::Client(format!(
-                        "list the packages of the image: {}",
+                        "failed to list the image's packages: {}",
                         gantry_model::error::chain(error)
                     ))
                 };
@@ -84,14 +88,14 @@ fn provenance(built: &BuiltImage, detail: ProvenanceMode, builder: &str) -> Valu
         parameters.insert("target".to_owned(), json!(target));
     }
     if detail == ProvenanceMode::Max {
-        // The way out may have a password.
+        // Proxy URLs may contain credentials.
         let is_proxy = |name: &str| name.to_ascii_lowercase().ends_with("_proxy");
         let arguments = request.options.build_args.iter().filter(|(name, _)| !is_proxy(name));
         parameters.insert("buildArguments".to_owned(), json!(arguments.collect::<BTreeMap<_, _>>()));
         parameters.insert("labels".to_owned(), json!(request.options.labels));
         parameters.insert("dockerfile".to_owned(), json!(request.text));
     }
-    // A build with a fixed time is meant to give the same bytes each time.
+    // Omit timestamps when `SOURCE_DATE_EPOCH` is set, to keep the build reproducible.
     let times = match built.epoch {
         Some(_) => json!({}),
         None => json!({"startedOn": built.begun.to_string(), "finishedOn": Timestamp::now().to_string()}),
@@ -115,7 +119,7 @@ fn provenance(built: &BuiltImage, detail: ProvenanceMode, builder: &str) -> Valu
 }
 
 fn spdx(built: &BuiltImage, found: &[Package]) -> Value {
-    // The image's own digest: that of its manifest is known only when its layers are compressed.
+    // Use the config digest: the manifest digest is unknown until the layers are compressed.
     let image = Digest::from_content(&serde_json::to_vec(&built.config).unwrap_or_default());
     let created = built.config.created.clone().unwrap_or_else(|| built.begun.to_string());
     let of_package = |(number, package): (usize, &Package)| {

@@ -1,4 +1,4 @@
-//! Images that a build begins with or copies from.
+//! Resolves and pulls the images named by `FROM` and `--from`.
 
 use crate::Builder;
 use crate::config::BuiltImage;
@@ -17,24 +17,24 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// An image that is here.
+/// A base image that is available locally.
 #[derive(Debug)]
 pub(crate) struct BaseImage {
-    /// Its layers, lowest first.
+    /// Layers, from bottom to top.
     pub layers: Vec<LayerRef>,
-    /// Its configuration.
+    /// Image configuration.
     pub config: ImageConfig,
-    /// The digest of its manifest; none if it is the result of another build.
+    /// Manifest digest, or `None` if the image is the result of another build.
     pub manifest: Option<Digest>,
 }
 
 impl BaseImage {
-    /// The result of another build.
+    /// Uses the result of another build as a base image.
     pub fn from_built(built: &BuiltImage) -> BaseImage {
         BaseImage { layers: built.layers.clone(), config: built.config.clone(), manifest: None }
     }
 
-    /// What the Dockerfile's stages take over from it.
+    /// Returns the settings that a stage inherits from this image.
     pub fn base(&self) -> Base {
         let config = self.config.config.as_ref();
         let mut program = gantry_engine::program(config);
@@ -44,7 +44,7 @@ impl BaseImage {
 }
 
 impl Builder {
-    /// Finds an image for a platform, or pulls it.
+    /// Looks up an image for `platform`, pulling it if it is missing or `pull` is set.
     pub(crate) async fn base_image(
         &self,
         name: &Reference,
@@ -67,7 +67,7 @@ impl Builder {
         entry.done(found)
     }
 
-    /// Reads an image in a folder of the client.
+    /// Loads an image from an OCI layout directory on the client.
     pub(crate) async fn layout_image(
         &self,
         dir: &str,
@@ -104,7 +104,7 @@ impl Builder {
         let auth = inputs.credentials(name.domain()).await;
         let mut name = name.clone();
         if !is_alike(platform, &Platform::host()) && name.digest().is_none() {
-            // The name itself stays with the image that runs here.
+            // Pull by digest so that the tag keeps pointing to the image for the host platform.
             let remote = images.remote(&name, auth.clone(), registries).await?;
             name = name.with_digest(remote.digest);
             if let Some(found) = self.local_image(&name, platform).await? {
@@ -144,7 +144,7 @@ impl Builder {
     }
 }
 
-/// An image with its layers, which are unpacked.
+/// An image and its unpacked layers.
 type UnpackedImage = (Image, Vec<LayerRef>);
 
 fn read(images: &Arc<Store>, id: &ImageId) -> Result<UnpackedImage> {
@@ -152,19 +152,19 @@ fn read(images: &Arc<Store>, id: &ImageId) -> Result<UnpackedImage> {
     Ok((images.image(id)?, layers))
 }
 
-/// The id, or its beginning, that a name may be: `FROM 1f93999d943b`.
+/// Interprets `name` as an image ID or ID prefix if possible, as in `FROM 1f93999d943b`.
 fn image_id(name: &str) -> Option<&str> {
     let id = name.strip_prefix("docker.io/library/")?;
     let id = id.strip_suffix(":latest").unwrap_or(id).trim_start_matches("sha256:");
     ((12..=64).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(id)
 }
 
-/// Whether programs for one platform run on the other. Variants are left to the image's maker.
+/// Returns whether two platforms have the same OS and architecture. Variants are ignored.
 fn is_alike(one: &Platform, other: &Platform) -> bool {
     (&one.os, &one.architecture) == (&other.os, &other.architecture)
 }
 
-/// Tells of layers on their way as transfers of a build's step.
+/// Reports layer pull and push progress as transfers of a build step.
 pub(crate) struct TransferSink {
     reporter: Reporter,
     begun: Mutex<HashMap<String, Timestamp>>,

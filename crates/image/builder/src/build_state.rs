@@ -1,4 +1,4 @@
-//! What all stages of a build for one platform share.
+//! State shared between the stages of a build.
 
 use crate::Builder;
 use crate::definition::Definition;
@@ -26,50 +26,51 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tokio::sync::OnceCell;
 
-/// What all stages of a build for one platform share.
+/// State shared by all stages of a single-platform build.
 pub(crate) struct BuildState {
     pub builder: Builder,
     pub request: Arc<Request>,
     pub inputs: Arc<dyn Inputs>,
     pub progress: ProgressWriter,
     pub images: Images,
-    /// The time that the image and its history get instead of the real one.
+    /// `SOURCE_DATE_EPOCH`: replaces the current time in the image configuration and history.
     pub epoch: Option<Timestamp>,
     names: HashMap<StageId, String>,
-    /// What is needed of each context.
+    /// Paths that the build reads from each context.
     required_paths: BTreeMap<Source, RequiredPaths>,
     contexts: OnceMap<Source, Context>,
-    /// What the items of `ADD` have brought from elsewhere.
+    /// Remote `ADD` sources fetched so far.
     pub fetched: OnceMap<String, Fetched>,
-    /// Caches outside this node, opened when a step is not known here.
+    /// Remote caches, opened on the first local cache miss.
     pub caches: OnceCell<Vec<RemoteCache>>,
-    /// Whether the build has begun again. Its steps are then new ones for clients, who show nothing more of a step that has ended.
+    /// Whether the build has restarted. Its steps are then reported as new steps, because clients ignore
+    /// updates to completed ones.
     pub is_repeated: AtomicBool,
-    /// Keys of the steps that are done.
+    /// Cache keys of the completed steps.
     done: Mutex<Vec<Digest>>,
-    /// Layers that no record names yet must stay.
+    /// Protects layers that are not yet referenced from garbage collection.
     pub hold: Arc<BuildLease>,
 }
 
-/// What a stage has so far, or in the end.
+/// The intermediate or final result of a stage.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StageResult {
-    /// What Docker writes into configurations that have a `CMD`. It stays whatever becomes of that.
+    /// The `ArgsEscaped` flag, which Docker sets for `CMD`. It stays set even if the command is later reset.
     pub args_escaped: bool,
     pub layers: Vec<LayerRef>,
     pub history: Vec<History>,
     pub created: Option<Timestamp>,
     pub definition: Definition,
-    /// The keys of the steps that have made its layers.
+    /// Cache keys of the steps that produced `layers`.
     pub steps: Vec<Digest>,
-    /// What they have read from other stages.
+    /// Inputs that those steps read from other stages.
     pub reads: StageReads,
 }
 
 /// The trees that a step reads.
 pub(crate) type Trees = BTreeMap<Source, Arc<Tree>>;
 
-/// Stages that come earlier in the file, as far as they are needed.
+/// Pending results of the required stages that precede a stage in the Dockerfile.
 pub(crate) type EarlierStages = BTreeMap<StageId, Shared<BoxFuture<'static, Result<Arc<StageResult>>>>>;
 
 impl BuildState {
@@ -98,23 +99,23 @@ impl BuildState {
         }
     }
 
-    /// For whom the results are kept.
+    /// Returns the tenant that owns this build's cache entries.
     pub fn tenant(&self) -> &Tenant {
         self.inputs.policy().tenant()
     }
 
-    /// The name of a stage; empty if it has none.
+    /// Returns the name of a stage, or an empty string if it is unnamed.
     pub fn name(&self, stage: StageId) -> &str {
         self.names.get(&stage).map_or("", String::as_str)
     }
 
-    /// Waits for a stage.
+    /// Waits for an earlier stage and returns its result.
     pub async fn stage(&self, id: StageId, earlier: &EarlierStages) -> Result<Arc<StageResult>> {
         let missing = || Error::from(Cause::Cancelled("waiting for a stage"));
         earlier.get(&id).cloned().ok_or_else(missing)?.await
     }
 
-    /// The files of a source.
+    /// Returns the file tree of a stage, image or context.
     pub async fn tree(
         &self,
         source: &Source,
@@ -151,7 +152,7 @@ impl BuildState {
         Ok(context)
     }
 
-    /// Which times an operation's result gets.
+    /// Returns how timestamps are rewritten in the layer that `operation` produces.
     pub fn rewrite(&self, operation: &Operation) -> Rewrite {
         match (self.epoch, operation) {
             (Some(epoch), _) if self.request.rewrites_times => Rewrite::Later(epoch),
@@ -160,13 +161,13 @@ impl BuildState {
         }
     }
 
-    /// Takes note that the result of a step is there.
+    /// Records that the step with this cache key has completed.
     pub fn done(&self, key: Digest) {
         self.done.lock().push(key);
     }
 
-    /// The keys of all steps that are done. Records that their results were used, because the age decides what is
-    /// removed first.
+    /// Marks the results of all completed steps as used and returns their cache keys. Pruning removes the
+    /// least recently used results first.
     pub async fn record_use(&self) -> Result<Vec<Digest>> {
         let keys = self.done.lock().clone();
         let images = Arc::clone(&self.builder.inner.images);
@@ -174,6 +175,6 @@ impl BuildState {
             images.record_use(&keys)?;
             Ok(keys)
         };
-        blocking("recording the use of earlier results", note).await
+        blocking("recording build cache usage", note).await
     }
 }

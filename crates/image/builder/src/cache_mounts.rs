@@ -1,7 +1,8 @@
-//! Caches: folders that a `RUN --mount=type=cache` finds again in later builds.
+//! Cache mounts: the directories behind `RUN --mount=type=cache`, which persist across builds.
 //!
-//! Each is named by the digest of its id, with a number if `sharing=private` made more than one. Another owner or mode
-//! makes another cache, as with BuildKit. The file `name` beside the content tells what it is.
+//! Each directory is named after the digest of the cache ID, with a numeric suffix for additional
+//! `sharing=private` instances. As in BuildKit, a different owner or mode selects a different cache. A `name`
+//! file next to the content stores the ID.
 
 use crate::error::{Result, blocking, io};
 use crate::files::digest::of_path;
@@ -18,10 +19,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// User, group and mode of a cache whose mount names none.
+/// Default UID, GID and mode of a cache mount.
 const DEFAULT_OWNER_AND_MODE: (u32, u32, u32) = (0, 0, 0o755);
 
-/// User, group and mode of a mount's cache.
+/// Returns the UID, GID and mode of a cache mount, with defaults applied.
 pub(crate) fn owner_and_mode(access: &Access) -> (u32, u32, u32) {
     (
         access.uid.unwrap_or(DEFAULT_OWNER_AND_MODE.0),
@@ -30,7 +31,7 @@ pub(crate) fn owner_and_mode(access: &Access) -> (u32, u32, u32) {
     )
 }
 
-/// The caches of a node.
+/// A node's cache mounts.
 pub(crate) struct Caches {
     dir: PathBuf,
     trash: Trash,
@@ -39,14 +40,14 @@ pub(crate) struct Caches {
     freed: Arc<Notify>,
 }
 
-/// Who uses a cache now.
+/// The steps currently using a cache.
 #[derive(Debug, Default, Clone, Copy)]
 struct Users {
     count: usize,
     is_exclusive: bool,
 }
 
-/// A cache that a process uses.
+/// An acquired cache mount, released on drop.
 pub(crate) struct Guard {
     content: PathBuf,
     dir: PathBuf,
@@ -55,7 +56,7 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    /// Its files.
+    /// Returns the directory to mount.
     pub fn content(&self) -> &Path {
         &self.content
     }
@@ -76,15 +77,15 @@ impl Drop for Guard {
 }
 
 impl Caches {
-    /// Opens the folder.
+    /// Opens the cache mount store at `dir`, creating it if necessary.
     pub fn open(dir: PathBuf) -> Result<Caches> {
-        fs::create_dir_all(&dir).map_err(io("create folder", &dir))?;
+        fs::create_dir_all(&dir).map_err(io("create directory", &dir))?;
         let trash = Trash::open(dir.join("trash")).map_err(gantry_images::Error::from)?;
         let (making, users, freed) = Default::default();
         Ok(Caches { dir, trash, making, users, freed })
     }
 
-    /// Takes a cache, and makes it if it is new: empty, or with the files of `first`.
+    /// Acquires a cache, waiting if `sharing` requires it. A new cache is seeded from `first`, if given.
     pub async fn take(
         &self,
         id: &str,
@@ -92,11 +93,12 @@ impl Caches {
         access: &Access,
         first: Option<(Arc<Tree>, String)>,
     ) -> Result<Guard> {
-        // A cache that begins with other files is another cache.
+        // The seed content is part of the cache's identity.
         let mut identity = match first.clone() {
             Some((tree, path)) => {
                 let content =
-                    blocking("reading files for a cache", move || Ok(of_path(&tree, &path)?)).await?;
+                    blocking("hashing the source of a cache mount", move || Ok(of_path(&tree, &path)?))
+                        .await?;
                 format!("{id}\0{content}")
             }
             None => id.to_owned(),
@@ -112,12 +114,12 @@ impl Caches {
             }
             freed.await;
         };
-        // Of two steps that want a new cache, one makes it.
+        // Prevent concurrent steps from creating the same cache twice.
         let making = self.making.lock().await;
         if !guard.content.exists() {
             let (content, dir, id) = (guard.content.clone(), guard.dir.clone(), id.to_owned());
             let access = access.clone();
-            blocking("making a cache", move || make(&dir, &content, &id, &access, first)).await?;
+            blocking("creating a cache mount", move || make(&dir, &content, &id, &access, first)).await?;
         }
         drop(making);
         record_use(&guard.dir)?;
@@ -146,7 +148,7 @@ impl Caches {
         }
     }
 
-    /// All caches. Blocks.
+    /// Lists all cache mounts. Performs blocking I/O.
     pub fn list(&self) -> Result<Vec<CacheRecord>> {
         let mut found = Vec::new();
         for entry in fs::read_dir(&self.dir).map_err(io("list", &self.dir))?.flatten() {
@@ -154,10 +156,10 @@ impl Caches {
             found.push(CacheRecord {
                 id: entry.file_name().to_string_lossy().into_owned(),
                 kind: CacheRecordKind::CacheMount,
-                // An id begins with its namespace and a slash. Nearly all builds have no namespace.
+                // IDs have the form `namespace/id`, and the namespace is usually empty.
                 description: format!("cached mount {}", name.strip_prefix('/').unwrap_or(&name)),
                 size: gantry_images::changes::tree_size(&entry.path().join("content"))?,
-                // The file with the name is written once.
+                // The `name` file is written only at creation.
                 created: last_change(&entry.path().join("name")),
                 used: last_change(&entry.path()),
                 uses: 0,
@@ -169,11 +171,11 @@ impl Caches {
         Ok(found)
     }
 
-    /// Removes caches that no process uses. Blocks.
+    /// Removes the given caches, skipping those in use. Performs blocking I/O.
     pub fn remove(&self, ids: &[String]) -> Result<()> {
         for id in ids {
             let dir = self.dir.join(id);
-            // Nobody takes it meanwhile.
+            // Hold the lock so that no step acquires the cache during removal.
             let users = self.users.lock();
             if users.contains_key(&dir) || !dir.exists() {
                 continue;
@@ -184,7 +186,7 @@ impl Caches {
     }
 }
 
-/// Makes a cache beside its place first, so that one that exists is whole.
+/// Creates a cache atomically by populating a temporary directory and renaming it.
 fn make(
     dir: &Path,
     content: &Path,
@@ -192,18 +194,18 @@ fn make(
     access: &Access,
     first: Option<(Arc<Tree>, String)>,
 ) -> Result<()> {
-    fs::create_dir_all(dir).map_err(io("create folder", dir))?;
+    fs::create_dir_all(dir).map_err(io("create directory", dir))?;
     fs::write(dir.join("name"), id).map_err(io("write", dir.join("name")))?;
     let half = dir.join("half");
     if half.exists() {
         fs::remove_dir_all(&half).map_err(io("remove", &half))?;
     }
-    fs::create_dir(&half).map_err(io("create folder", &half))?;
+    fs::create_dir(&half).map_err(io("create directory", &half))?;
     if let Some((tree, path)) = first {
         copy::fill(&tree, &path, &half)?;
     }
     let (uid, gid, mode) = owner_and_mode(access);
-    chown(&half, Some(uid), Some(gid)).map_err(io("own", &half))?;
+    chown(&half, Some(uid), Some(gid)).map_err(io("change the owner of", &half))?;
     fs::set_permissions(&half, fs::Permissions::from_mode(mode)).map_err(io("change mode of", &half))?;
     fs::rename(&half, content).map_err(io("rename to", content))
 }
@@ -214,7 +216,7 @@ mod tests {
     use std::os::unix::fs::MetadataExt;
     use std::time::Duration;
 
-    /// Takes the cache `id` for the user who runs the test.
+    /// Acquires the cache `id`, owned by the current user.
     async fn take(caches: Arc<Caches>, sharing: Sharing) -> Guard {
         let own = caches.dir.metadata().unwrap();
         let access = Access { uid: Some(own.uid()), gid: Some(own.gid()), mode: None };
@@ -243,7 +245,7 @@ mod tests {
             let first = take(Arc::clone(&caches), one).await;
             fs::write(first.content().join("f"), "").unwrap();
             let second = tokio::spawn(take(Arc::clone(&caches), other));
-            // The test has one thread, so the second user now goes as far as it can.
+            // The runtime is single-threaded, so yielding runs the second task until it blocks.
             tokio::task::yield_now().await;
             assert!(!second.is_finished(), "{other:?} beside {one:?}");
             drop(first);

@@ -1,4 +1,4 @@
-//! The configuration of a built image.
+//! Built images and their OCI configuration.
 
 use crate::material::Material;
 use crate::request::Request;
@@ -11,34 +11,35 @@ use gantry_model::platform::Platform;
 use jiff::Timestamp;
 use std::sync::Arc;
 
-/// An image that was built for one platform. The image store does not know it yet.
+/// The result of a single-platform build, not yet registered in the image store.
 #[derive(Debug, Clone)]
 pub struct BuiltImage {
-    /// The platform.
+    /// Target platform.
     pub platform: Platform,
-    /// Its configuration.
+    /// OCI image configuration.
     pub config: ImageConfig,
-    /// Its layers, lowest first.
+    /// Layers, from bottom to top.
     pub layers: Vec<LayerRef>,
-    /// The keys of all steps of its build, also of those that left nothing in it.
+    /// Cache keys of all build steps, including those that contributed no layer to the image.
     pub steps: Vec<Digest>,
-    /// The keys of those that have made its layers.
+    /// Cache keys of the steps that produced `layers`.
     pub(crate) own_steps: Vec<Digest>,
-    /// What these have read from other stages.
+    /// Inputs that `own_steps` read from other stages.
     pub(crate) reads: StageReads,
-    /// What it was made of besides the client's files.
+    /// External inputs of the build, such as base images, URLs and Git repositories.
     pub materials: Vec<Material>,
-    /// What the client wanted.
+    /// The original build request.
     pub request: Arc<Request>,
     /// `SOURCE_DATE_EPOCH`, if the build has one.
     pub epoch: Option<Timestamp>,
-    /// When the build began.
+    /// Start time of the build.
     pub begun: Timestamp,
-    /// Keeps its layers from being removed.
+    /// Protects the layers from garbage collection.
     pub(crate) _hold: Arc<BuildLease>,
 }
 
-/// The configuration of a stage's image. Without layers it is what is known before the steps have run.
+/// Returns the image configuration of a stage. Pass no layers to get the part that is known before the steps
+/// run.
 pub(crate) fn config(
     stage: &EvaluatedStage,
     platform: &Platform,
@@ -62,7 +63,7 @@ pub(crate) fn config(
     }
 }
 
-/// The entry of one step in the image's history.
+/// Returns the image history entry for a step.
 pub(crate) fn entry(step: &gantry_dockerfile::History, created: Timestamp) -> History {
     History {
         created: Some(created.to_string()),

@@ -1,4 +1,4 @@
-//! Why a build failed, in the words that users of BuildKit know.
+//! Build errors. Messages match BuildKit's where an equivalent exists.
 
 mod files;
 
@@ -11,10 +11,10 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Result of a build or a part of it.
+/// Result type of builder operations.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// A failed build. Stages that wait for the same step share its cause.
+/// A build error and its location in the Dockerfile. Cheap to clone, so that dependent stages can share it.
 #[derive(Debug, Clone)]
 pub struct Error {
     cause: Arc<Cause>,
@@ -33,133 +33,137 @@ impl std::error::Error for Error {
     }
 }
 
-/// What went wrong.
+/// The cause of a build error.
 #[derive(Debug, thiserror::Error)]
 pub enum Cause {
-    /// The Dockerfile.
+    /// The Dockerfile is invalid.
     #[error(transparent)]
     Dockerfile(gantry_dockerfile::Error),
-    /// A command of the Dockerfile.
+    /// A `RUN` command exited with a nonzero code.
     #[error("process \"{command}\" did not complete successfully: exit code: {code}")]
     Exit {
         /// The command line.
         command: String,
-        /// Its exit code.
+        /// The exit code.
         code: i32,
     },
-    /// The process of a command did not start, or its end is unknown.
+    /// A `RUN` process failed to start, or its exit status is unknown.
     #[error("process \"{command}\" did not complete successfully: {reason}")]
     Process {
         /// The command line.
         command: String,
-        /// The engine's reason.
+        /// The error reported by the engine.
         reason: String,
     },
-    /// A command for a platform that has no emulator here.
+    /// A `RUN` command targets a platform for which this node has no emulator.
     #[error(
-        "process \"{command}\" did not start: {reason}. This node can't run programs for {platform}: install an emulator \
-         (Debian: apt install qemu-user-static binfmt-support), or let the stage run here with FROM --platform=$BUILDPLATFORM"
+        "process \"{command}\" did not start: {reason}; this node cannot run {platform} executables: \
+         install an emulator (Debian: apt install qemu-user-static binfmt-support), or run the stage \
+         natively with FROM --platform=$BUILDPLATFORM"
     )]
     Foreign {
         /// The command line.
         command: String,
-        /// The engine's reason.
+        /// The error reported by the engine.
         reason: String,
-        /// The platform of its stage.
+        /// The stage's platform.
         platform: Platform,
     },
-    /// A command that forks without end.
+    /// A `RUN` command was killed for reaching the PID limit.
     #[error(
         "process \"{command}\" was killed: it reached the limit of {most} processes and threads for one step"
     )]
     TooManyProcesses {
         /// The command line.
         command: String,
-        /// The limit.
+        /// Maximum number of processes and threads per step.
         most: i64,
     },
-    /// Files of a `COPY`, an `ADD` or a mount.
+    /// The files of a `COPY`, an `ADD` or a mount could not be read or copied.
     #[error(transparent)]
     Files(CopyError),
-    /// A file of the context is missing, and the patterns of `.dockerignore` match it. The sentence begins as that of BuildKit.
+    /// A source path is missing from the context and matches `.dockerignore`. The message starts with
+    /// BuildKit's wording.
     #[error("\"{}\": not found: .dockerignore excludes it", .0.display())]
     Ignored(PathBuf),
-    /// The files of a `COPY` or an `ADD` are not those that were there when it began.
+    /// The source files changed during a `COPY` or `ADD`.
     #[error(
-        "the build context changed while it was copied: build again, and name files that keep changing in .dockerignore"
+        "the build context changed while it was being copied; retry the build, and add frequently changing \
+         files to .dockerignore"
     )]
     Changed,
-    /// Files that a process should see can't be mounted.
-    #[error("mount {path} for a RUN")]
+    /// The source of a `RUN` bind mount could not be mounted.
+    #[error("failed to mount {path} for a RUN step")]
     Mount {
-        /// Their path in the source.
+        /// Path within the source.
         path: String,
-        /// The kernel's answer.
+        /// The underlying mount error.
         #[source]
         source: gantry_linux::mount::MountError,
     },
-    /// The image store or a registry.
+    /// An image store or registry operation failed.
     #[error(transparent)]
     Images(gantry_images::Error),
-    /// What was fetched is not what was expected. The sentence is that of BuildKit.
+    /// Downloaded content does not match its checksum. The message matches BuildKit's.
     #[error("digest mismatch {found}: {expected}")]
     Digest {
-        /// What came.
+        /// Digest of the downloaded content.
         found: Digest,
-        /// What was expected.
+        /// Expected digest.
         expected: Digest,
     },
-    /// A git repository can't be used.
+    /// A Git repository could not be resolved or checked out.
     #[error("git repository {remote}: {reason}")]
     Git {
-        /// Its address, without a password.
+        /// Repository URL, without the password.
         remote: String,
-        /// The reason, perhaps in the words of git.
+        /// Description of the failure, possibly output from `git`.
         reason: String,
     },
-    /// Something that the client should have provided.
+    /// An input from the client is missing or unusable.
     #[error("{0}")]
     Client(String),
-    /// Something that the build's permit does not allow.
+    /// The build policy denied an operation.
     #[error("{0}")]
     Refused(String),
-    /// Something that this builder does not do.
+    /// The build uses an unsupported feature.
     #[error("{0}")]
     Unsupported(String),
-    /// A file of the builder.
+    /// An I/O operation in the builder's state directory failed.
     #[error("{operation} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// The file.
+        /// The affected path.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// The target needs too many stages.
-    #[error("the target needs {needed} stages, and at most {most} are possible")]
+    /// The target depends on too many stages.
+    #[error("the target needs {needed} stages, but the maximum is {most}")]
     TooManyStages {
-        /// The number of stages that it needs.
+        /// Number of stages that the target requires.
         needed: usize,
-        /// The limit.
+        /// Maximum number of stages.
         most: usize,
     },
-    /// A cache has listed a result and has not given it. The build begins again, with the stages that the cache was to save.
-    #[error("the cache lacks the result of a step that it lists")]
+    /// A remote cache listed a result but could not provide it. The build restarts and runs the stages it had
+    /// skipped.
+    #[error("a step result listed in the remote cache is missing")]
     NotInCache,
-    /// The build was given up.
-    #[error("the build was cancelled while {0}")]
+    /// The build was canceled during the given operation.
+    #[error("the build was canceled while {0}")]
     Cancelled(&'static str),
 }
 
 impl Error {
-    /// The cause.
+    /// Returns the cause of the error.
     pub fn cause(&self) -> &Cause {
         &self.cause
     }
 
-    /// The lines of the Dockerfile at which it happened.
+    /// Returns the Dockerfile lines that caused the error, if known.
     pub fn lines(&self) -> Option<Lines> {
         match &*self.cause {
             Cause::Dockerfile(error) => error.lines,
@@ -167,12 +171,12 @@ impl Error {
         }
     }
 
-    /// The same cause at lines of the Dockerfile, unless it already has some.
+    /// Attaches a Dockerfile location unless the error already has one.
     pub(crate) fn at(self, lines: Lines) -> Error {
         Error { lines: self.lines.or(Some(lines)), ..self }
     }
 
-    /// The whole sentence: the error and its causes.
+    /// Formats the error together with its chain of sources.
     pub fn whole(&self) -> String {
         gantry_model::error::chain(self)
     }
@@ -208,13 +212,13 @@ impl From<gantry_images::Error> for Error {
     }
 }
 
-/// An error of a file, with what was tried.
+/// Returns a closure that adds the operation and path to an I/O error.
 pub(crate) fn io(operation: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Error {
     let path = path.into();
     move |source| Cause::Io { operation, path, source }.into()
 }
 
-/// Runs work that blocks.
+/// Runs `work` on the blocking thread pool. `operation` describes it in the cancellation error.
 pub(crate) async fn blocking<T: Send + 'static>(
     operation: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,

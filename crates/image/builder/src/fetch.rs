@@ -1,6 +1,6 @@
-//! What builds take from elsewhere: files behind URLs and git repositories, for `ADD` and as whole contexts.
+//! Fetches URLs and Git repositories for `ADD` and for remote build contexts.
 //!
-//! What was fetched is a context like any other, so it is kept for later builds and removed with them.
+//! Fetched content is stored as an ordinary context, so it is cached and pruned like one.
 
 mod git;
 mod remote;
@@ -17,21 +17,21 @@ use gantry_linux::root::FileTime;
 use gantry_model::digest::Digest;
 use std::sync::Arc;
 
-/// What an item of an `ADD` brings from elsewhere.
+/// The remote content of one `ADD` source.
 #[derive(Clone)]
 pub(crate) enum Fetched {
-    /// The item has all that it needs.
+    /// The source is local, so there is nothing to fetch.
     Nothing,
-    /// A file behind a URL.
+    /// A downloaded file.
     File(web::File),
-    /// A commit of a git repository, whose files are not here yet.
+    /// A resolved Git commit that has not been checked out yet.
     Commit(git::Commit),
-    /// The files of a repository.
+    /// A Git checkout.
     Files(Arc<Context>),
 }
 
 impl Fetched {
-    /// What decides the content.
+    /// Returns a string that identifies the content in cache keys.
     pub fn identity(&self) -> String {
         match self {
             Fetched::Nothing | Fetched::Files(_) => String::new(),
@@ -40,7 +40,7 @@ impl Fetched {
         }
     }
 
-    /// Gets what was not needed before.
+    /// Checks out a resolved commit. Other variants are returned unchanged.
     pub async fn whole(self, builder: &Builder) -> Result<Fetched> {
         match self {
             Fetched::Commit(commit) => Ok(Fetched::Files(commit.files(builder).await?)),
@@ -49,7 +49,7 @@ impl Fetched {
     }
 }
 
-/// Finds out what the items of an operation bring from elsewhere. There is one result for each.
+/// Downloads the URLs and resolves the Git references of an operation, returning one result per item.
 pub(crate) async fn find(
     images: &Images,
     known: &OnceMap<String, Fetched>,
@@ -85,7 +85,8 @@ pub(crate) async fn find(
     Ok(found)
 }
 
-/// A build asks for an item once. An address may serve only once, or give something else each time.
+/// Fetches an item at most once per build, because a URL may be single-use or return different content each
+/// time.
 async fn once(
     known: &OnceMap<String, Fetched>,
     item: &Item,
@@ -95,7 +96,7 @@ async fn once(
     Ok(Fetched::clone(&fetched))
 }
 
-/// Compares what came with what was expected.
+/// Verifies `found` against the expected checksum, if any.
 fn check(found: &Digest, expected: Option<&Digest>) -> Result<()> {
     match expected {
         Some(expected) if expected != found => {
@@ -105,7 +106,7 @@ fn check(found: &Digest, expected: Option<&Digest>) -> Result<()> {
     }
 }
 
-/// The time of a header like `Last-Modified`.
+/// Parses an HTTP date such as the value of `Last-Modified`.
 fn http_time(text: &str) -> Option<FileTime> {
     let time = jiff::fmt::rfc2822::parse(text).ok()?.timestamp();
     Some(FileTime { seconds: time.as_second(), nanoseconds: 0 })

@@ -1,15 +1,17 @@
-//! The files that a build reads and writes.
+//! File handling for builds.
 //!
-//! | module | what it holds |
+//! | Module | Contents |
 //! |---|---|
-//! | [`contexts`] | the files that clients send |
+//! | [`contexts`] | Storage for build contexts |
 //! | [`copy`] | `COPY` and `ADD` |
-//! | [`digest`] | whether files are those of an earlier build |
-//! | [`selection`] | the files of a tree that a source, `--exclude` and `--parents` mean |
-//! | `stat_cache` | files of the host that were read before |
-//! | `times` | times that equal builds must have in common |
-//! | [`tree`] | what is read: layers as overlayfs would merge them, a context, a folder of the host |
-//! | `index`, `attributes`, `copy_pool` | what is known of a context's files; owner, mode and time of a file; links on all processors |
+//! | [`digest`] | Content digests for cache keys |
+//! | [`selection`] | Source matching, `--exclude` and `--parents` |
+//! | [`tree`] | Read-only views of layers, contexts and host directories |
+//! | `attributes` | File owner, mode, extended attributes and mtime |
+//! | `copy_pool` | Parallel copying and hard linking |
+//! | `index` | File index of a cached context |
+//! | `stat_cache` | Digest cache for host files |
+//! | `times` | Timestamp rewriting for reproducible builds |
 
 mod attributes;
 pub mod contexts;

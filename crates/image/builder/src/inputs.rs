@@ -1,4 +1,4 @@
-//! Inputs are what only the client of a build has.
+//! Client-side build inputs: files, secrets, SSH agents and credentials.
 
 use crate::config::BuiltImage;
 use crate::error::{Cause, Result};
@@ -11,12 +11,13 @@ use gantry_images::{BlobDir, RegistryAuth};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// What the client of a build provides while it runs.
+/// Access to the client's resources during a build.
 pub trait Inputs: Send + Sync + 'static {
-    /// What the client may have of this node.
+    /// Returns the policy that limits this client's use of the node.
     fn policy(&self) -> &dyn BuildPolicy;
 
-    /// The files of the build context, or of a named one. `demand` tells which of them are needed.
+    /// Returns the named context, or the main context if `name` is `None`. Only the paths in `demand` are
+    /// required.
     fn files<'a>(
         &'a self,
         name: Option<&'a str>,
@@ -24,30 +25,35 @@ pub trait Inputs: Send + Sync + 'static {
         progress: &'a ProgressWriter,
     ) -> BoxFuture<'a, Result<Arc<Context>>>;
 
-    /// The result of another build that is a named context of this one; none if the name means something else.
+    /// Returns the output of another build that serves as the named context, or `None` for other kinds of
+    /// context.
     fn result<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<Arc<BuiltImage>>> {
         let _ = name;
         Box::pin(async { None })
     }
 
-    /// The content of a secret, if the client has it.
+    /// Returns the value of a secret, or `None` if the client does not provide it.
     fn secret<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Vec<u8>>>>;
 
-    /// A socket of this host that leads to the client's SSH agent, if it offers one. It lives as long as the build.
+    /// Returns a local socket that forwards to the client's SSH agent, if it offers one. The socket lives as
+    /// long as the build.
     fn agent<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<PathBuf>>>;
 
-    /// A folder of the client for a build cache.
+    /// Opens a build cache directory on the client.
     fn cache_dir<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Arc<dyn BlobDir>>> {
         Box::pin(async move {
-            Err(Cause::Unsupported(format!("this client has no folder for a build cache: {path}")).into())
+            Err(Cause::Unsupported(format!(
+                "this client does not support local build cache directories: {path}"
+            ))
+            .into())
         })
     }
 
-    /// A folder of the client with an image. Most clients offer it as they offer that of a cache.
+    /// Opens an OCI layout directory on the client. Defaults to [`Inputs::cache_dir`].
     fn layout_dir<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn BlobDir>>> {
         self.cache_dir(name)
     }
 
-    /// Credentials for a registry, if the client has some.
+    /// Returns the client's credentials for a registry, if any.
     fn credentials<'a>(&'a self, registry: &'a str) -> BoxFuture<'a, Option<RegistryAuth>>;
 }

@@ -1,30 +1,54 @@
-//! Builds images: carries out what `gantry_dockerfile` plans, and keeps the results of steps for later builds.
+//! Executes the build plans produced by `gantry_dockerfile` and caches step results for later builds.
 //!
-//! ```text
-//! Request ── Builder::prepare ──► Prepared: base images are known, the image's configuration is decided
-//!                                    └── run ──► BuiltImage: layers and configuration for one platform ──► an exporter
-//! ```
+//! [`Builder::prepare`] resolves the base images of a [`Request`] and returns a [`PreparedBuild`]. Running it
+//! yields a [`BuiltImage`], the layers and configuration for one platform, which the caller then exports. The
+//! caller supplies files, secrets and credentials through [`Inputs`], restricts the build with a
+//! [`BuildPolicy`], and observes it through a [`ProgressWriter`].
 //!
-//! | module | what it has |
+//! # Modules
+//!
+//! | Module | Purpose |
 //! |---|---|
-//! | [`request`], [`inputs`] | what a client asks for, and what only the client has: files, secrets, credentials |
-//! | `policy` | what a build may have of the node, and whose its kept results are |
-//! | `platforms` | whose programs run on this host |
-//! | `prepare` | the plan of a build, and what it needs for that |
-//! | `base_images`, `sources` | images that stages begin with or copy from |
-//! | `stages`, `build_state` | stages side by side, each when what it needs exists, and what they share |
-//! | `step` | one step: its key, its result from an earlier build, or its work |
-//! | `run`, `cache_mounts`, `bind_sources` | `RUN`: a process of the engine, folders that outlive a build, files of other stages |
-//! | [`files`] | contexts, `COPY` and `ADD` |
-//! | [`attest`], `material` | statements about a built image, and the external inputs that they list |
-//! | `fetch` | URLs and git repositories |
-//! | [`remote_cache`] | caches outside this node |
-//! | `definition`, `stages::skip` | how such a cache saves a stage whose layers it lacks |
-//! | [`progress`] | what clients are told meanwhile |
-//! | `usage` | what is kept for later builds, and how it is removed |
+//! | [`request`], [`inputs`] | Build options and client-side inputs |
+//! | `policy` | Access control and tenant isolation |
+//! | `platforms` | Native and emulated platforms |
+//! | `prepare` | Dockerfile evaluation |
+//! | `base_images`, `sources` | Image resolution for `FROM` and `--from` |
+//! | `stages`, `build_state` | Concurrent stage execution and shared state |
+//! | `step` | Cache keys, cache lookup and step execution |
+//! | `run`, `cache_mounts`, `bind_sources` | `RUN` and its mounts |
+//! | [`files`] | Contexts, `COPY` and `ADD` |
+//! | [`attest`], `material` | Provenance and SBOM attestations |
+//! | `fetch` | URLs and Git repositories |
+//! | [`remote_cache`] | Cache import and export |
+//! | `definition`, `stages::skip` | Skipping stages with a remote cache |
+//! | [`progress`] | Progress events |
+//! | `usage` | Cache disk usage and pruning |
 //!
-//! The result of a step is a layer of the image store, so an image is finished when its last step is. A step that dies
-//! leaves a draft, which the next start removes. Builds that are dropped end their processes.
+//! # Invariants
+//!
+//! - Each step writes its layer directly to the image store, so an image is complete after its last step.
+//! - An interrupted step leaves only a draft layer, which is removed on the next start.
+//! - Dropping a build kills its processes.
+//!
+//! # Examples
+//!
+//! Builds require a container engine, but file trees and their digests work on their own:
+//!
+//! ```
+//! use gantry_builder::files::{digest, tree::Tree};
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let layer = tempfile::tempdir()?;
+//! std::fs::write(layer.path().join("a.txt"), "hello")?;
+//! std::fs::write(layer.path().join("b.txt"), "hello")?;
+//!
+//! let tree = Tree::of_layers(&[layer.path().to_owned()])?;
+//! assert_eq!(tree.read("/a.txt", 1024)?, Some(b"hello".to_vec()));
+//! assert_eq!(digest::of_path(&tree, "/a.txt")?, digest::of_path(&tree, "/b.txt")?);
+//! # Ok(())
+//! # }
+//! ```
 
 pub mod attest;
 mod base_images;
@@ -75,19 +99,20 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Folder of the sockets through which steps reach SSH agents.
+/// Directory of the sockets that forward SSH agents to build steps.
 const AGENTS_DIR: &str = "agents";
 
-/// Where a builder keeps its own files, and what it works with.
+/// Configuration of a [`Builder`].
 #[derive(Debug, Clone)]
 pub struct BuilderConfig {
-    /// Its folder. It must be on the file system of the image store, because files are shared by hard links.
+    /// State directory. Must be on the same file system as the image store, because the two share files
+    /// through hard links.
     pub dir: PathBuf,
-    /// How registries are reached.
+    /// Registry connection settings.
     pub registries: Arc<Registries>,
 }
 
-/// The builder of a node. Clones are handles to the same one.
+/// A node's image builder. Clones share the same state.
 #[derive(Clone)]
 pub struct Builder {
     inner: Arc<Inner>,
@@ -99,7 +124,7 @@ struct Inner {
     images: Arc<Store>,
     contexts: files::contexts::Contexts,
     caches: cache_mounts::Caches,
-    /// By key: of two builds that want the same step, one runs it and the other waits.
+    /// One lock per cache key, so that concurrent builds run an identical step only once.
     steps: Locks<tokio::sync::Mutex<()>>,
     digest_cache: step::DigestCache,
 }
@@ -111,17 +136,22 @@ impl std::fmt::Debug for Builder {
 }
 
 impl Builder {
-    /// Opens the builder's folder, and removes what an earlier process left unfinished. Blocks.
+    /// Opens the state directory and cleans up after a previous process. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the state directories cannot be created or made private, or if leftover files or mount points
+    /// cannot be removed.
     pub fn open(config: BuilderConfig, engine: Engine, images: Arc<Store>) -> Result<Builder> {
         let dir = |name: &str| config.dir.join(name);
-        std::fs::create_dir_all(&config.dir).map_err(error::io("create folder", &config.dir))?;
-        // A user of the host must not run the set-user-id programs of contexts and caches, or read their files.
+        std::fs::create_dir_all(&config.dir).map_err(error::io("create directory", &config.dir))?;
+        // Host users must not be able to read contexts and cache mounts or run their setuid executables.
         let private = std::fs::set_permissions(&config.dir, Permissions::from_mode(0o700));
         private.map_err(error::io("change the mode of", &config.dir))?;
         bind_sources::clear(&config.dir)?;
-        // Sockets of an earlier process may be there.
+        // Remove stale sockets left by a previous process.
         let _ = std::fs::remove_dir_all(dir(AGENTS_DIR));
-        std::fs::create_dir_all(dir(AGENTS_DIR)).map_err(error::io("create folder", dir(AGENTS_DIR)))?;
+        std::fs::create_dir_all(dir(AGENTS_DIR)).map_err(error::io("create directory", dir(AGENTS_DIR)))?;
         let inner = Inner {
             contexts: files::contexts::Contexts::open(dir("contexts"))?,
             caches: cache_mounts::Caches::open(dir("caches"))?,
@@ -134,12 +164,17 @@ impl Builder {
         Ok(Builder { inner: Arc::new(inner) })
     }
 
-    /// The contexts that clients have sent.
+    /// Returns the store of build contexts received from clients.
     pub fn contexts(&self) -> &files::contexts::Contexts {
         &self.inner.contexts
     }
 
-    /// Mounts the files of an image at a place of its own, read-only, as long as the result lives. Blocks.
+    /// Mounts `layers` read-only at a new mount point until the result is dropped. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a layer directory cannot be opened, the mount point cannot be created, or the kernel rejects
+    /// the mount.
     pub fn show(&self, layers: &[LayerRef]) -> Result<BindSource> {
         let tree = files::tree::Tree::of_layers(&self.inner.images.dirs_of(layers))?;
         BindSource::new(self, &tree, "/", false, None)

@@ -1,17 +1,17 @@
 //! Materials: the external inputs of a build, as recorded in its provenance.
 
-/// Something from elsewhere that a build used.
+/// An external input of a build, such as a base image, download or Git commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Material {
-    /// Where it came from, without a password.
+    /// Source URI, without credentials.
     pub uri: String,
-    /// The algorithm of its digest: `sha256`, or `sha1` for commits.
+    /// Digest algorithm: `sha256`, or `sha1` for Git commits.
     pub algorithm: &'static str,
-    /// The digest in hexadecimal digits.
+    /// Hex-encoded digest.
     pub digest: String,
 }
 
-/// An address without user, password and query, which may have secrets.
+/// Strips the credentials, query and fragment from a URL, because they may contain secrets.
 pub(crate) fn bare(address: &str) -> String {
     let address = address.split(['?', '#']).next().unwrap_or_default();
     match address.split_once("://") {

@@ -1,12 +1,14 @@
-//! The platforms whose programs run on this host: its own, and those for which the kernel has an emulator.
+//! Detects the platforms that this host can run, natively or through a `binfmt_misc` emulator.
 //!
-//! See the kernel's Documentation/admin-guide/binfmt-misc.rst, and elf(5) for the header that a handler matches.
+//! See the kernel's Documentation/admin-guide/binfmt-misc.rst, and elf(5) for the header fields that handlers
+//! match.
 
 use gantry_model::platform::Platform;
 
 const BINFMT_MISC_DIR: &str = "/proc/sys/fs/binfmt_misc";
 
-/// `EI_CLASS` and `EI_DATA`, then `e_machine`, as the hex digits of a handler's magic, with the architecture and its variant.
+/// Maps ELF header fields (`EI_CLASS` and `EI_DATA`, then `e_machine`, in hex) to an architecture and
+/// variant.
 const ELF_MACHINES: [(&str, &str, &str, Option<&str>); 10] = [
     ("0201", "3e00", "amd64", None),
     ("0101", "0300", "386", None),
@@ -20,7 +22,7 @@ const ELF_MACHINES: [(&str, &str, &str, Option<&str>); 10] = [
     ("0201", "0201", "loong64", None),
 ];
 
-/// The platforms that a `RUN` works for, the host's own first.
+/// Returns the platforms on which `RUN` can execute, starting with the host's.
 pub fn platforms() -> Vec<Platform> {
     let mut all = vec![Platform::host()];
     if cfg!(target_arch = "x86_64") {
@@ -38,7 +40,8 @@ pub fn platforms() -> Vec<Platform> {
     all
 }
 
-/// Whether a handler runs such programs in containers. Without the flag F the kernel would look for the emulator in the image.
+/// Returns whether a `binfmt_misc` handler emulates this ELF type inside containers. Without the `F` flag,
+/// the kernel would look for the emulator in the image.
 fn emulates(handler: &str, class: &str, machine: &str) -> bool {
     let field = |name: &str| handler.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
     let header = field("magic 7f454c46");

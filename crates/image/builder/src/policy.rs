@@ -1,4 +1,4 @@
-//! A permit says what a build may have of this node, and for which tenant its results are kept.
+//! Access control and per-tenant cache isolation for builds.
 
 use crate::error::Result;
 use gantry_engine::BoxFuture;
@@ -8,38 +8,55 @@ use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
 use std::future::ready;
 
-/// What a build may have of this node. Each method refuses with an error. Those that are not implemented allow everything.
+/// Authorizes a build's use of the node. A method denies access by returning an error; the defaults allow
+/// everything.
 pub trait BuildPolicy: Send + Sync {
-    /// Whose build it is.
+    /// Returns the tenant that owns the build.
     fn tenant(&self) -> &Tenant;
 
-    /// The build begins with an image of this node, or reads its files. `name` is what the build calls it.
+    /// Authorizes using a local image, referenced as `name`, as a base image or file source.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client may not read the image.
     fn use_image(&self, name: &Reference, image: &Image) -> Result<()> {
         let _ = (name, image);
         Ok(())
     }
 
-    /// The build pulls an image. The name then leads to that.
+    /// Authorizes pulling an image, which also updates the local reference `name`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client may not pull `name`.
     fn pull(&self, name: &Reference) -> Result<()> {
         let _ = name;
         Ok(())
     }
 
-    /// The build runs a process. Names in `spec` may be replaced by ids. Its mounts are the builder's own.
+    /// Authorizes a `RUN` process, and may resolve names in `spec` to IDs. The mounts in `spec` are created
+    /// by the builder.
     fn run<'a>(&'a self, spec: &'a mut Spec) -> BoxFuture<'a, Result<()>> {
         let _ = spec;
         Box::pin(ready(Ok(())))
     }
 
-    /// The builder fetches for the build from a place that only this host may reach. `what` names it for people.
+    /// Authorizes a fetch that may reach the host's private network. `what` describes the destination in
+    /// error messages.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client may only access public addresses.
     fn reach(&self, what: &str) -> Result<()> {
         let _ = what;
         Ok(())
     }
 }
 
-/// Clients that trust each other. They share the results of steps, cache mounts, contexts and downloads, and no other tenant
-/// finds those. The default is the node's owner, whose keys are as they are.
+/// A group of mutually trusting clients.
+///
+/// Step results, cache mounts, contexts and downloads are shared within a tenant and hidden from other
+/// tenants. The default tenant is the node's owner, whose keys are not namespaced.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Tenant(Option<String>);
 
@@ -47,24 +64,26 @@ impl Tenant {
     /// The node's owner.
     pub const OWNER: &'static Tenant = &Tenant(None);
 
-    /// Another tenant.
+    /// Returns the tenant with the given name, which is always distinct from the owner.
     pub fn named(name: &str) -> Tenant {
-        // With the quotes, no name is the beginning of another.
+        // Quoting ensures that no name is a prefix of another.
         Tenant(Some(format!("{name:?}")))
     }
 
-    /// Whether it is the node's owner.
+    /// Returns whether this tenant is the node's owner.
     pub fn is_owner(&self) -> bool {
         self.0.is_none()
     }
 
-    /// The key under which something is kept for this tenant.
+    /// Prefixes a storage key with this tenant's namespace.
     pub fn key(&self, key: &str) -> String {
         self.0.as_ref().map_or_else(|| key.to_owned(), |name| format!("{name} {key}"))
     }
 
-    /// Turns a step's key into this tenant's, and back. Caches outside the node have the plain keys, so they serve every tenant.
-    /// Whoever wants another tenant's key has to find a text for a given digest.
+    /// Converts a cache key to or from this tenant's namespace; the operation is its own inverse.
+    ///
+    /// Remote caches store unmasked keys, so any tenant can use them. Forging another tenant's key requires a
+    /// hash preimage.
     pub(crate) fn mask_key(&self, key: Digest) -> Digest {
         let Some(name) = &self.0 else { return key };
         let mask = Digest::from_content(name.as_bytes());
@@ -72,7 +91,7 @@ impl Tenant {
     }
 }
 
-/// A tenant alone allows everything.
+/// A bare tenant isolates caches but imposes no restrictions.
 impl BuildPolicy for Tenant {
     fn tenant(&self) -> &Tenant {
         self

@@ -1,4 +1,4 @@
-//! To prepare a build is to read its base images, until it is known what all its steps will do.
+//! Build preparation: resolves base images and evaluates the Dockerfile's stages.
 
 use crate::Builder;
 use crate::build_state::BuildState;
@@ -16,19 +16,24 @@ use gantry_model::digest::Digest;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What a Dockerfile says, as far as the target needs it.
+/// The evaluated part of a Dockerfile that the target depends on.
 #[derive(Debug, Clone)]
 pub struct Analysis {
-    /// The stages, each behind those that it needs.
+    /// Required stages, with dependencies first.
     pub stages: Vec<Arc<EvaluatedStage>>,
-    /// The stage whose result is the build's.
+    /// The stage that produces the image.
     pub target: StageId,
-    /// What is weak in it.
+    /// Lint warnings.
     pub warnings: Vec<gantry_dockerfile::Warning>,
 }
 
 impl Builder {
-    /// Reads base images, and decides the configuration of the image that the request asks for.
+    /// Resolves base images and computes the image configuration, without running any steps.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Dockerfile cannot be evaluated, a base image is unavailable or denied by the policy, or
+    /// lint warnings are configured to be errors.
     pub async fn prepare(
         &self,
         request: Request,
@@ -36,7 +41,7 @@ impl Builder {
         progress: ProgressWriter,
     ) -> Result<PreparedBuild> {
         let images = Images::new(self.clone(), Arc::new(request), inputs, progress);
-        // Layers of the base images must not go before the build uses them.
+        // Protect the base image layers from garbage collection until the build uses them.
         let hold = self.inner.images.hold();
         let (mut plan, stages) = evaluate(&images).await?;
         report_warnings(&plan, &images.request, &images.progress);
@@ -47,7 +52,12 @@ impl Builder {
         Ok(PreparedBuild { stages, target, work: Arc::new(work) })
     }
 
-    /// Looks at a Dockerfile without building anything. Weaknesses are no errors here.
+    /// Evaluates and lints a Dockerfile without building it. Warnings are never treated as errors.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Dockerfile cannot be evaluated, or if a base image is unavailable or denied by the
+    /// policy.
     pub async fn examine(
         &self,
         request: Request,
@@ -60,7 +70,8 @@ impl Builder {
     }
 }
 
-/// Reads base images until all stages can be evaluated: triggers of an image may need others.
+/// Resolves base images and evaluates the stages. Iterates because `ONBUILD` triggers can require further
+/// images.
 async fn evaluate(images: &Images) -> Result<(Plan, Vec<Arc<EvaluatedStage>>)> {
     let options = &images.request.options;
     let mut plan = Plan::new(Arc::clone(&images.request.file), options.clone())?;
@@ -72,7 +83,7 @@ async fn evaluate(images: &Images) -> Result<(Plan, Vec<Arc<EvaluatedStage>>)> {
         }
         let found = missing.iter().map(|(_, source)| images.get(source, &options.target_platform));
         for ((stage, _), image) in missing.iter().zip(try_join_all(found).await?) {
-            // A context of files has no configuration.
+            // A file context has no image configuration.
             plan.provide(*stage, image.map(|image| image.base()).unwrap_or_default())?;
         }
     }
@@ -81,7 +92,7 @@ async fn evaluate(images: &Images) -> Result<(Plan, Vec<Arc<EvaluatedStage>>)> {
     Ok((plan, stages))
 }
 
-/// What the stages need of each context.
+/// Collects the paths that the stages read from each context.
 fn required_paths(stages: &[Arc<EvaluatedStage>]) -> BTreeMap<Source, RequiredPaths> {
     let mut sources = vec![Source::Context];
     for step in stages.iter().flat_map(|stage| &stage.steps) {

@@ -1,4 +1,4 @@
-//! The journal of a build: its steps as clients watch them.
+//! Progress reporting for builds.
 
 use crate::error::Result;
 use gantry_model::build::{Event, Output, Step, Transfer, Warning};
@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Takes news of one build. Clones write into the same journal.
+/// A sink for one build's progress events. Clones share the sink.
 #[derive(Clone)]
 pub struct ProgressWriter(Arc<dyn Fn(Event) + Send + Sync>);
 
@@ -19,17 +19,17 @@ impl fmt::Debug for ProgressWriter {
 }
 
 impl ProgressWriter {
-    /// A journal whose news go to `take`, which must not block.
+    /// Creates a writer that passes each event to `take`, which must not block.
     pub fn new(take: impl Fn(Event) + Send + Sync + 'static) -> ProgressWriter {
         ProgressWriter(Arc::new(take))
     }
 
-    /// Tells something.
+    /// Emits a progress event.
     pub fn report(&self, event: Event) {
         (self.0)(event);
     }
 
-    /// Tells of something that is not as the user may expect. No line of the Dockerfile is to blame.
+    /// Emits a warning that has no location in the Dockerfile.
     pub fn warn(&self, short: String, detail: &str) {
         self.report(Event::Warning(Warning {
             step: Digest::from_content(b"check"),
@@ -42,12 +42,12 @@ impl ProgressWriter {
         }));
     }
 
-    /// Tells of a step that will begin later. `identity` tells it from others with the same name.
+    /// Announces a pending step. `identity` distinguishes steps with the same name.
     pub fn announce(&self, name: &str, identity: &str) {
         self.report(Event::Step(step(name, identity, None)));
     }
 
-    /// Begins a step.
+    /// Reports the start of a step and returns a handle for completing it.
     pub fn begin(&self, name: &str, identity: &str) -> StepProgress {
         let step = step(name, identity, Some(Timestamp::now()));
         self.report(Event::Step(step.clone()));
@@ -67,7 +67,7 @@ fn step(name: &str, identity: &str, started: Option<Timestamp>) -> Step {
     }
 }
 
-/// A step that has begun. If it is dropped, it was given up.
+/// A running step. Dropping it before completion reports the step as canceled.
 #[derive(Debug)]
 pub struct StepProgress {
     progress: ProgressWriter,
@@ -75,18 +75,22 @@ pub struct StepProgress {
 }
 
 impl StepProgress {
-    /// The step's identity.
+    /// Returns the digest that identifies the step in progress events.
     pub fn digest(&self) -> Digest {
         self.step.digest
     }
 
-    /// Ends the step with a result from an earlier build.
+    /// Completes the step as a cache hit.
     pub fn cached(mut self) {
         self.step.cached = true;
         self.end(None);
     }
 
-    /// Ends the step with its outcome, which is passed on.
+    /// Completes the step with `outcome` and returns it unchanged.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error in `outcome` after reporting it as the step's failure.
     pub fn done<T>(mut self, outcome: Result<T>) -> Result<T> {
         let error = outcome.as_ref().err().map(crate::Error::whole);
         self.end(error);
@@ -99,24 +103,24 @@ impl StepProgress {
         self.progress.report(Event::Step(self.step.clone()));
     }
 
-    /// Tells what the step's process wrote.
+    /// Reports process output. `is_error` selects stderr instead of stdout.
     pub fn output(&self, is_error: bool, data: Vec<u8>) {
         let output = Output { step: self.step.digest, is_error, data, time: Timestamp::now() };
         self.progress.report(Event::Output(output));
     }
 
-    /// Tells how far a transfer is.
+    /// Reports transfer progress in bytes. A `total` of 0 means unknown.
     pub fn transfer(&self, id: &str, current: u64, total: u64, started: Timestamp, is_complete: bool) {
         self.reporter().transfer(id, current, total, started, is_complete);
     }
 
-    /// For those who have a part of the step's work.
+    /// Returns a handle that subtasks can use to report transfers.
     pub fn reporter(&self) -> Reporter {
         Reporter { progress: self.progress.clone(), step: self.step.digest }
     }
 }
 
-/// Tells of the transfers of a step, but does not end it.
+/// A handle that reports a step's transfers but cannot complete the step.
 #[derive(Debug, Clone)]
 pub struct Reporter {
     progress: ProgressWriter,
@@ -124,7 +128,7 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// Tells how far a transfer is.
+    /// Reports transfer progress in bytes. A `total` of 0 means unknown.
     pub fn transfer(&self, id: &str, current: u64, total: u64, started: Timestamp, is_complete: bool) {
         let completed = is_complete.then(Timestamp::now);
         let transfer = Transfer { step: self.step, id: id.to_owned(), current, total, started, completed };
@@ -132,10 +136,10 @@ impl Reporter {
     }
 }
 
-/// So often clients are told of a transfer; a terminal shows no more.
+/// Minimum interval between transfer updates. Terminal output does not refresh faster.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Counts the bytes of a transfer whose size is unknown, and tells of it from time to time.
+/// A byte counter that periodically reports a transfer of unknown size.
 #[derive(Debug)]
 pub struct Meter {
     reporter: Reporter,
@@ -146,12 +150,12 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// Begins to count. `id` is the transfer's name.
+    /// Creates a meter for the transfer named `id`.
     pub fn new(reporter: Reporter, id: &str) -> Meter {
         Meter { reporter, id: id.to_owned(), begun: Timestamp::now(), bytes: 0, last_report: Instant::now() }
     }
 
-    /// Counts some more.
+    /// Adds transferred bytes and reports progress if an update is due.
     pub fn add(&mut self, bytes: usize) {
         self.bytes += bytes as u64;
         if self.last_report.elapsed() >= REPORT_INTERVAL {
@@ -160,7 +164,7 @@ impl Meter {
         }
     }
 
-    /// Tells how far the transfer is.
+    /// Reports the current byte count immediately.
     pub fn report(&self, is_complete: bool) {
         self.reporter.transfer(&self.id, self.bytes, 0, self.begun, is_complete);
     }

@@ -1,4 +1,4 @@
-//! A relay is a socket of this host whose connections lead somewhere else: to the SSH agent of a client.
+//! Unix sockets that forward connections to a client's SSH agent.
 
 use crate::error::{Result, io};
 use std::fs::{self, File, Permissions};
@@ -10,10 +10,9 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Number of the next socket.
 static NEXT_SOCKET_ID: AtomicU64 = AtomicU64::new(0);
 
-/// A socket for its owner alone. Dropping this removes it, and ends its connections.
+/// A listening Unix socket with mode 0600. Dropping it removes the socket and closes its connections.
 #[derive(Debug)]
 pub struct Relay {
     path: PathBuf,
@@ -21,26 +20,30 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Makes a socket in a folder. `serve` gets each connection.
+    /// Creates a socket in `dir` and calls `serve` for each connection.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `dir` cannot be opened, or the socket cannot be bound or made private.
     pub fn open<F>(dir: &Path, serve: impl Fn(UnixStream) -> F + Send + 'static) -> Result<Relay>
     where
         F: Future<Output = std::io::Result<()>> + Send + 'static,
     {
         let name = format!("agent-{}", NEXT_SOCKET_ID.fetch_add(1, Ordering::Relaxed));
         let path = dir.join(&name);
-        // An earlier process may have left it.
+        // Remove a stale socket left by a previous process.
         let _ = fs::remove_file(&path);
-        // The folder's path may be too long for the address of a socket.
+        // Bind through /proc because the full path may not fit in `sun_path`.
         let open = File::open(dir).map_err(io("open", dir))?;
         let listener = UnixListener::bind(format!("/proc/self/fd/{}/{name}", open.as_raw_fd()));
-        let listener = listener.map_err(io("make the socket", &path))?;
+        let listener = listener.map_err(io("create socket", &path))?;
         let serving = gantry_task::spawn(async move {
             let mut programs = JoinSet::new();
             while let Ok((program, _)) = listener.accept().await {
                 programs.spawn(serve(program));
                 while let Some(served) = programs.try_join_next() {
                     if let Ok(Err(error)) = served {
-                        tracing::debug!(%error, "a program lost its SSH agent");
+                        tracing::debug!(%error, "forwarded SSH agent connection failed");
                     }
                 }
             }
@@ -50,7 +53,7 @@ impl Relay {
         Ok(relay)
     }
 
-    /// Makes a socket that leads to another one.
+    /// Creates a socket that proxies connections to the socket `other`.
     pub(crate) fn to(dir: &Path, other: PathBuf) -> Result<Relay> {
         Relay::open(dir, move |mut program| {
             let other = UnixStream::connect(other.clone());
@@ -58,7 +61,7 @@ impl Relay {
         })
     }
 
-    /// Where the socket is.
+    /// Returns the socket's path.
     pub fn path(&self) -> &Path {
         &self.path
     }

@@ -1,6 +1,7 @@
-//! Caches outside this node: a build looks there for the results of its steps, and leaves its own there for others.
+//! Import and export of remote build caches (`--cache-from` and `--cache-to`).
 //!
-//! A cache only saves time. So if one can't be read, the client sees why, and the steps run.
+//! Imports are best effort: if a cache is unreadable, the error is reported to the client and the steps run
+//! normally.
 
 use crate::base_images::TransferSink;
 use crate::build_state::BuildState;
@@ -19,28 +20,28 @@ use gantry_model::reference::Reference;
 use jiff::Timestamp;
 use std::sync::Arc;
 
-/// Where a build leaves its cache.
+/// A cache export destination (`--cache-to`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CacheTarget {
-    /// The registry or folder.
+    /// Registry reference or directory to export to.
     pub location: CacheLocation,
-    /// Whether it gets the layers of all stages (`mode=max`), and not only those of the image.
+    /// Whether to export the layers of all stages (`mode=max`) instead of only the image's.
     pub has_all_stages: bool,
-    /// Whether the build succeeds also if this fails.
+    /// Whether the build succeeds even if the export fails.
     pub may_fail: bool,
 }
 
-/// A place for a cache.
+/// The location of an exported cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CacheLocation {
-    /// A registry, under this name.
+    /// A reference in a registry.
     Registry(Reference),
-    /// A folder of the client.
+    /// A directory on the client.
     Dir(String),
 }
 
 impl BuildState {
-    /// The result of a step from a cache outside this node, if one has it.
+    /// Imports a step's result from the first remote cache that can provide it.
     pub(crate) async fn remote_step(
         &self,
         key: &Digest,
@@ -58,14 +59,14 @@ impl BuildState {
                 Ok(Some(record)) => return Some(record),
                 Err(error) => {
                     let error = gantry_model::error::chain(&error);
-                    entry.output(true, format!("take the result from a cache: {error}\n").into_bytes());
+                    entry.output(true, format!("failed to import the cached result: {error}\n").into_bytes());
                 }
             }
         }
         None
     }
 
-    /// The caches that can be read. The first call opens them.
+    /// Returns the readable remote caches, opening them on first use.
     pub(crate) async fn caches(&self) -> &[RemoteCache] {
         self.caches.get_or_init(|| self.open_caches()).await
     }
@@ -73,7 +74,7 @@ impl BuildState {
     async fn open_caches(&self) -> Vec<RemoteCache> {
         let open = |source| async move {
             match self.cache_here(source).await {
-                // It was built or loaded here, so its name may be that of no registry.
+                // The image was built or loaded locally, so its name may not exist in any registry.
                 Some((cache, image)) if image.repo_digests.is_empty() && !self.request.pull => {
                     [Some(cache), None]
                 }
@@ -89,7 +90,7 @@ impl BuildState {
             .collect()
     }
 
-    /// The cache in the image of this node that has the name, if the build may use that image.
+    /// Returns the inline cache of the local image named by `source`, if the policy allows using that image.
     async fn cache_here(&self, source: &CacheSource) -> Option<(RemoteCache, Image)> {
         let CacheSource::Registry(name) = source else { return None };
         let (image, layers) =
@@ -119,13 +120,13 @@ impl BuildState {
             },
         };
         if opened.as_ref().is_ok_and(RemoteCache::is_empty) {
-            entry.output(true, b"it has no steps of Gantry's builder\n".to_vec());
+            entry.output(true, b"the cache contains no steps built by Gantry\n".to_vec());
         }
         if opened.is_err() {
-            // Classic clients see only the output of this step.
+            // Classic builder clients show only the step's output, not its error.
             entry.output(
                 true,
-                format!("the cache {place} can't be read; the build goes on without it\n").into_bytes(),
+                format!("failed to read the cache {place}; continuing without it\n").into_bytes(),
             );
         }
         entry.done(opened).ok()
@@ -133,7 +134,12 @@ impl BuildState {
 }
 
 impl Builder {
-    /// Leaves the results of builds in a cache. Gives its manifest.
+    /// Exports build results to a cache and returns its manifest descriptor.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the cache cannot be packed, pushed or written to the client. If `target.may_fail` is set,
+    /// returns `Ok(None)` instead.
     pub async fn export_cache(
         &self,
         built: &[Arc<BuiltImage>],

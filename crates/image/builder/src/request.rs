@@ -1,4 +1,4 @@
-//! A request for a build.
+//! Build requests and their options.
 
 use gantry_dockerfile::{Dockerfile, Options};
 use gantry_model::container::{HostAddress, NetworkMode, Resources};
@@ -8,79 +8,79 @@ use gantry_model::reference::Reference;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What a client wants to have built.
+/// A request to build an image for one platform.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// The Dockerfile.
+    /// The parsed Dockerfile.
     pub file: Arc<Dockerfile>,
-    /// Its name, for messages.
+    /// File name of the Dockerfile, for diagnostics.
     pub name: String,
-    /// Its text, for messages.
+    /// Source text of the Dockerfile, for diagnostics.
     pub text: String,
-    /// What the language needs to know, such as the platform to build for.
+    /// Options for evaluating the Dockerfile, such as the target platform.
     pub options: Options,
-    /// The platform that the image is said to be for. None: that of its last stage.
+    /// Platform recorded in the image, or `None` to use that of the target stage.
     pub platform: Option<Platform>,
     /// Named contexts that are images.
     pub images: BTreeMap<String, NamedImage>,
-    /// Which results of earlier builds must not be used.
+    /// Stages that bypass the build cache.
     pub no_cache: NoCache,
-    /// Caches outside this node that may have results of steps.
+    /// Remote caches to import step results from.
     pub cache_from: Vec<CacheSource>,
-    /// Whether the image says which steps made its layers, so that it is a cache for others.
+    /// Whether to embed inline cache metadata in the image.
     pub has_cache: bool,
-    /// Whether a cache gets the layers of all stages. Then the build needs them, even if the image does not.
+    /// Whether a cache export includes all stages (`mode=max`), in which case no stage can be skipped.
     pub exports_all_stages: bool,
-    /// Whether files that are newer than `SOURCE_DATE_EPOCH` get that time.
+    /// Whether to clamp file timestamps to `SOURCE_DATE_EPOCH`.
     pub rewrites_times: bool,
-    /// Whether base images are looked up at their registries even if they are here.
+    /// Whether to pull base images even if they exist locally.
     pub pull: bool,
-    /// What the processes of the build have around them.
+    /// Runtime settings for `RUN` steps.
     pub run_options: RunOptions,
 }
 
-/// An image that a client gives in place of a name.
+/// An image used as a named context.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NamedImage {
-    /// One of this node, or of a registry.
+    /// A local or registry image.
     Reference(Reference),
-    /// One in a folder of the client.
+    /// An image in an OCI layout on the client.
     Layout {
-        /// The client's name for the folder.
+        /// The client's identifier for the layout directory.
         dir: String,
         /// The digest of the image's manifest or index.
         digest: Digest,
     },
 }
 
-/// A cache that a build looks into.
+/// A cache import source (`--cache-from`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CacheSource {
-    /// In a registry: a cache, or an image that has its cache in it. This node may have that image.
+    /// A registry cache, or an image with an inline cache. The image may also be local.
     Registry(Reference),
-    /// In a folder of the client.
+    /// A directory on the client.
     Dir {
-        /// Its path there.
+        /// Path on the client.
         path: String,
         /// The digest of the cache's manifest.
         manifest: Digest,
     },
 }
 
-/// Which steps run even if an earlier build has their results.
+/// The steps that bypass the build cache.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum NoCache {
-    /// None.
+    /// Use the cache for every step.
     #[default]
     None,
-    /// All.
+    /// Rerun every step (`--no-cache`).
     All,
-    /// Those of these stages.
+    /// Rerun the steps of the named stages (`--no-cache-filter`).
     Stages(BTreeSet<String>),
 }
 
 impl NoCache {
-    /// Whether the steps of a stage must run.
+    /// Returns whether `stage` bypasses the cache.
     pub(crate) fn has(&self, stage: &str) -> bool {
         match self {
             NoCache::None => false,
@@ -90,23 +90,24 @@ impl NoCache {
     }
 }
 
-/// What the processes of a build have around them.
+/// Runtime settings for the `RUN` steps of a build.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct RunOptions {
-    /// Lines for /etc/hosts.
+    /// Additional `/etc/hosts` entries.
     pub hosts: Vec<(String, HostAddress)>,
-    /// Their network, unless a `RUN` says otherwise.
+    /// Network mode, unless overridden by `RUN --network`.
     pub network: NetworkMode,
-    /// Host name; empty: that of BuildKit.
+    /// Hostname. If empty, defaults to `buildkitsandbox` as in BuildKit.
     pub hostname: String,
     /// Size of /dev/shm in bytes.
     pub shm_size: Option<u64>,
-    /// Limits of each step, and the control group above it. The builder itself decides on devices and the number of processes.
+    /// Per-step resource limits and parent cgroup. The builder overrides the device requests and the PID
+    /// limit.
     pub resources: Resources,
     /// Whether `RUN --network=host` is allowed.
     pub allows_host_network: bool,
     /// Whether `RUN --security=insecure` is allowed.
     pub allows_insecure: bool,
-    /// What follows each `--allow device`.
+    /// The suffix of each `--allow device` entitlement: empty, `=NAME` or `=NAME,alias=ALIAS`.
     pub allowed_devices: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! `RUN`: a process of the engine on the layers so far.
+//! Executes `RUN` steps in transient containers.
 
 mod devices;
 mod run_mounts;
@@ -20,15 +20,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// The host name that processes of BuildKit see.
+/// Default hostname, as in BuildKit.
 const HOSTNAME: &str = "buildkitsandbox";
 
-/// A step may have this share of the host's processes, in per cent. systemd gives a service as much (`DefaultTasksMax`).
+/// A step's PID limit as a percentage of the host's. Matches systemd's `DefaultTasksMax`.
 const PIDS_LIMIT_PERCENT: i64 = 15;
-/// How often a step is checked for having reached that.
+/// Interval between checks for a step having reached its PID limit.
 const PIDS_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A process with everything that must stay until it has ended. Dropping this kills it.
+/// A process and the resources that must outlive it. Dropping it kills the process.
 struct RunningProcess {
     process: Option<Transient>,
     held: Option<(Draft, RunMounts)>,
@@ -46,7 +46,7 @@ impl Drop for RunningProcess {
     }
 }
 
-/// Runs the command. What it writes is in the draft afterwards.
+/// Runs a command and returns the draft layer that contains its changes.
 pub(crate) async fn run(
     work: &BuildState,
     run: &Run,
@@ -70,7 +70,7 @@ pub(crate) async fn run(
         Error::from(Cause::Process { command: command.clone(), reason: error.full_message() })
     };
     let containers = work.builder.inner.engine.containers.clone();
-    // If the build is given up now, the process still starts, and `RunningProcess` ends it.
+    // Spawn so that cancellation cannot interrupt startup. Dropping `RunningProcess` then kills the process.
     let starting = gantry_task::spawn(async move {
         let process = containers.run_transient(request).await?;
         Ok(RunningProcess { process: Some(process), held: Some((draft, around)) })
@@ -112,7 +112,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Says what to install if a command did not start on a platform that this host does not emulate.
+/// Adds an installation hint to a start failure if the host has no emulator for `platform`.
 pub(crate) fn explain(error: Error, platform: &Platform) -> Error {
     let runs = || crate::platforms().iter().any(|here| here.architecture == platform.architecture);
     match error.cause() {
@@ -124,14 +124,15 @@ pub(crate) fn explain(error: Error, platform: &Platform) -> Error {
     }
 }
 
-/// How many processes and threads a step may have. None if the host can't limit them.
+/// Returns the maximum number of processes and threads per step, or `None` if the host cannot enforce a
+/// limit.
 fn pids_limit(work: &BuildState) -> Option<i64> {
     let read = |name: &str| gantry_linux::sysctl::read(name).ok()?.trim().parse().ok();
     let of_host: i64 = ["kernel.pid_max", "kernel.threads-max"].into_iter().filter_map(read).min()?;
     work.builder.inner.engine.can_limit_processes().then_some(of_host * PIDS_LIMIT_PERCENT / 100)
 }
 
-/// Refuses a command that the client's user has not allowed, even if its result is known.
+/// Rejects a command that needs an entitlement the user has not granted. Applies to cached steps too.
 pub(crate) fn check(run: &Run, with: &RunOptions) -> Result<()> {
     let needs = [
         ("security.insecure", run.security == Security::Insecure && !with.allows_insecure),
@@ -153,7 +154,7 @@ fn spec(work: &BuildState, run: &Run, around: &mut RunMounts) -> Result<Spec> {
             devices::requests(wanted, &with.allowed_devices, &work.builder.inner.engine.device_names())?
         }
     };
-    // A name alone takes away the engine's own variable, which BuildKit does not set.
+    // A name without a value unsets the engine's default. BuildKit does not set HOSTNAME.
     let mut env = vec!["HOSTNAME".to_owned()];
     env.extend(run.env.iter().cloned());
     env.extend(run.proxies.iter().cloned());
@@ -176,7 +177,7 @@ fn spec(work: &BuildState, run: &Run, around: &mut RunMounts) -> Result<Spec> {
         mounts: std::mem::take(&mut around.mounts),
         shm_size: with.shm_size,
         resources: Resources { pids_limit: pids_limit(work), device_requests, ..with.resources.clone() },
-        // The first process is the command itself, as with BuildKit.
+        // As in BuildKit, the command runs as PID 1.
         init: Some(false),
         ..Spec::default()
     };
@@ -184,8 +185,8 @@ fn spec(work: &BuildState, run: &Run, around: &mut RunMounts) -> Result<Spec> {
     Ok(spec)
 }
 
-/// Removes the mount points that the runtime has made, because they do not belong to the image. What was there before, or what the
-/// command itself put there, stays.
+/// Removes the mount points that the runtime created from the layer. Keeps preexisting paths and files
+/// written by the command.
 fn remove_mount_points(places: &[String], below: &[PathBuf], upper: &Path) -> Result<()> {
     if places.is_empty() {
         return Ok(());
@@ -199,7 +200,7 @@ fn remove_mount_points(places: &[String], below: &[PathBuf], upper: &Path) -> Re
         )
     };
     for place in places {
-        // The path may lead through links.
+        // The path may contain symlinks.
         let Ok(found) = now.find(place) else { continue };
         let path = match &found.end {
             PathEnd::Dir => found.dir().path().to_owned(),
@@ -210,7 +211,7 @@ fn remove_mount_points(places: &[String], below: &[PathBuf], upper: &Path) -> Re
             let made = upper.join(path.strip_prefix("/").unwrap_or(path));
             let Ok(meta) = made.symlink_metadata() else { break };
             let removed = match meta.is_dir() {
-                // A folder that is not empty has files of the command.
+                // This fails, as intended, if the command wrote files into the directory.
                 true => std::fs::remove_dir(&made),
                 false if meta.len() == 0 => std::fs::remove_file(&made),
                 false => break,

@@ -1,4 +1,4 @@
-//! The images that the stages of a build begin with or copy from. Each is looked up once, by whoever needs it first.
+//! Memoized lookup of the images that a build's stages use.
 
 use crate::Builder;
 use crate::base_images::BaseImage;
@@ -16,7 +16,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-/// Values that are made once, by whoever needs them first. An error is final, too: a silent server is waited for only once.
+/// A map of lazily initialized values. Errors are cached too, so an unresponsive server causes only one
+/// timeout.
 pub(crate) struct OnceMap<K, V>(Mutex<BTreeMap<K, Arc<Cell<V>>>>);
 
 type Cell<V> = OnceCell<Result<Arc<V>>>;
@@ -26,20 +27,20 @@ impl<K: Ord, V> OnceMap<K, V> {
         Self(Mutex::default())
     }
 
-    /// The value of a key. `make` runs if there is none yet.
+    /// Returns the value for `key`, running `make` on first access.
     pub async fn get_or_init(&self, key: K, make: impl Future<Output = Result<Arc<V>>>) -> Result<Arc<V>> {
         let cell = Arc::clone(self.0.lock().entry(key).or_default());
         cell.get_or_init(|| make).await.clone()
     }
 }
 
-/// The images of a build.
+/// The source images of a build, each resolved at most once.
 pub(crate) struct Images {
     pub builder: Builder,
     pub request: Arc<Request>,
     pub inputs: Arc<dyn Inputs>,
     pub progress: ProgressWriter,
-    /// When the build began.
+    /// Start time of the build.
     pub begun: Timestamp,
     known: OnceMap<(NamedImage, Platform), BaseImage>,
     materials: Mutex<Vec<Material>>,
@@ -56,7 +57,7 @@ impl Images {
         Images { builder, request, inputs, progress, begun: Timestamp::now(), known, materials }
     }
 
-    /// Takes note of something from elsewhere that the build uses.
+    /// Records an external input for the provenance attestation.
     pub fn record_material(&self, material: Material) {
         let mut materials = self.materials.lock();
         if !materials.contains(&material) {
@@ -64,12 +65,12 @@ impl Images {
         }
     }
 
-    /// What the build used from elsewhere.
+    /// Returns the external inputs recorded so far.
     pub fn materials(&self) -> Vec<Material> {
         self.materials.lock().clone()
     }
 
-    /// The image behind a source; none if that has only files.
+    /// Resolves a source to an image. Returns `None` for file contexts, stages and `scratch`.
     pub async fn get(&self, source: &Source, platform: &Platform) -> Result<Option<Arc<BaseImage>>> {
         match source {
             Source::Image(name, platform) => {

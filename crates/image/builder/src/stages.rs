@@ -1,4 +1,4 @@
-//! Stages run side by side, each as soon as what it needs exists.
+//! Runs stages concurrently, each as soon as its dependencies are ready.
 
 mod reads;
 mod skip;
@@ -21,14 +21,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Each stage knows all earlier ones, so their memory grows with the square.
+/// Maximum number of stages. Memory use is quadratic, because each stage references all earlier ones.
 const MAX_STAGES: usize = 2048;
 
-/// A build whose image is decided, but not built.
+/// A build that has been planned but not yet run.
 pub struct PreparedBuild {
-    /// The stages that the target needs, and itself, each behind those that it needs.
+    /// The target and the stages it requires, with dependencies first.
     pub(crate) stages: Vec<Arc<EvaluatedStage>>,
-    /// The stage whose image is wanted.
+    /// The stage that produces the image.
     pub(crate) target: Arc<EvaluatedStage>,
     pub(crate) work: Arc<BuildState>,
 }
@@ -40,17 +40,17 @@ impl std::fmt::Debug for PreparedBuild {
 }
 
 impl PreparedBuild {
-    /// The configuration of the image, as far as it is known before the steps have run.
+    /// Returns the image configuration without layers or history, which are unknown until the steps run.
     pub fn config(&self) -> ImageConfig {
         config(&self.target, self.platform(), Vec::new(), &[], self.work.epoch)
     }
 
-    /// A stage may run on another platform than its image is for: `FROM --platform=$BUILDPLATFORM`.
+    /// Returns the image's platform, which can differ from the stage's with `FROM --platform=$BUILDPLATFORM`.
     fn platform(&self) -> &Platform {
         self.work.request.platform.as_ref().unwrap_or(&self.target.platform)
     }
 
-    /// Runs all steps. The first failure ends the others, and so does dropping the future.
+    /// Runs the build. The first failure cancels all other steps, as does dropping the future.
     pub fn run(self) -> BoxFuture<'static, Result<BuiltImage>> {
         Box::pin(async move {
             if self.stages.len() > MAX_STAGES {
@@ -95,7 +95,7 @@ impl PreparedBuild {
         })
     }
 
-    /// Runs the stages that are not saved. Gives the result of the target.
+    /// Runs the stages that `skip_plan` does not skip and returns the target's result.
     async fn run_stages(&self, skip_plan: SkipPlan) -> Result<Arc<StageResult>> {
         let (mut earlier, skip_plan) = (EarlierStages::new(), Arc::new(skip_plan));
         for stage in &self.stages {
@@ -105,7 +105,7 @@ impl PreparedBuild {
                 }
                 continue;
             }
-            // A stage waits for the tasks of others, not for their futures: polling a long chain of those would overflow the stack.
+            // Spawn each stage as a task: polling a long chain of nested futures would overflow the stack.
             let work =
                 work_on(Arc::clone(&self.work), Arc::clone(stage), earlier.clone(), Arc::clone(&skip_plan));
             let task = AbortOnDropHandle::new(gantry_task::spawn(work));
@@ -113,12 +113,12 @@ impl PreparedBuild {
                 task.map(|done| done.unwrap_or_else(|_| Err(Cause::Cancelled("running a stage").into())));
             earlier.insert(stage.stage, ended.boxed().shared());
         }
-        // With more than 30 stages, `try_join_all` would tell a failure only when the stages before it have ended.
+        // With more than 30 futures, `try_join_all` reports a failure only after all earlier ones complete.
         earlier.values().cloned().collect::<FuturesUnordered<_>>().try_collect::<Vec<_>>().await?;
         self.work.stage(self.target.stage, &earlier).await
     }
 
-    /// Tells clients of all steps, so that they can show how many are left.
+    /// Announces all steps up front so that clients can show how many remain.
     fn announce(&self) {
         for stage in &self.stages {
             working(stage).for_each(|step| {
@@ -128,7 +128,7 @@ impl PreparedBuild {
     }
 }
 
-/// The steps of a stage that make a layer.
+/// Returns the steps of a stage that produce a layer.
 fn working(stage: &EvaluatedStage) -> impl Iterator<Item = &Step> {
     stage.steps.iter().filter(|step| step.operation != Operation::Configure)
 }
@@ -156,7 +156,8 @@ async fn work_on(
 }
 
 impl StageResult {
-    /// Adds a step. `recalled` is what a cache tells of the stages that it reads, if they do not run.
+    /// Performs a step and appends its result. If its source stages are skipped, `recalled` is the cached
+    /// digest of its inputs.
     async fn add(
         &mut self,
         work: &BuildState,
@@ -170,7 +171,7 @@ impl StageResult {
             Some(read) => step::take(work, below, step, read.files).await?,
             None => step::perform(work, below, step).await?,
         };
-        // The step has waited for the stages that it reads.
+        // `peek` is sufficient because the step has already awaited its source stages.
         let definition = |id| Some(earlier.get(&id)?.peek()?.as_ref().ok()?.definition);
         self.definition =
             match recalled.map(|read| read.key).or_else(|| read_key(work, &step.operation, definition)) {
@@ -187,7 +188,7 @@ impl StageResult {
     }
 }
 
-/// What a stage has before its first step.
+/// Returns the state of a stage before its first step.
 async fn begin(work: &BuildState, stage: &EvaluatedStage, earlier: &EarlierStages) -> Result<StageResult> {
     match &stage.from {
         Source::Scratch => return Ok(StageResult::default()),
@@ -211,7 +212,7 @@ async fn begin(work: &BuildState, stage: &EvaluatedStage, earlier: &EarlierStage
     })
 }
 
-/// A stage that begins with a context of files has all of them in its first layer.
+/// Returns the implicit step that copies a file context used in `FROM` into the first layer.
 fn all_files(stage: &EvaluatedStage) -> Step {
     let selection = Selection::Path("/".to_owned());
     let operation = Operation::Copy(Copy {

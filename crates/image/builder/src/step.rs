@@ -1,4 +1,4 @@
-//! One step of a stage: the key by which its result is found again, and the work if it is not.
+//! Executes one build step, or reuses its cached result.
 
 mod key;
 
@@ -26,7 +26,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// What is below a step, and around it.
+/// The state that a step builds on: its stage, its parent layers and the earlier stages.
 #[derive(Clone, Copy)]
 pub(crate) struct StepBase<'a> {
     pub stage: &'a EvaluatedStage,
@@ -34,7 +34,7 @@ pub(crate) struct StepBase<'a> {
     pub earlier: &'a EarlierStages,
 }
 
-/// The sources from which an operation reads files.
+/// Returns the sources from which an operation reads files.
 pub(crate) fn sources(operation: &Operation) -> impl Iterator<Item = &Source> {
     let (items, mounts) = match operation {
         Operation::Copy(copy) => (copy.items.as_slice(), [].as_slice()),
@@ -52,20 +52,20 @@ pub(crate) fn sources(operation: &Operation) -> impl Iterator<Item = &Source> {
     copied.chain(mounted)
 }
 
-/// What tells a step from others with the same title.
+/// Returns a string that distinguishes steps with the same title in progress events.
 pub(crate) fn identity(work: &BuildState, stage: &EvaluatedStage, step: &Step) -> String {
     let again = if work.is_repeated.load(Ordering::Relaxed) { " again" } else { "" };
     format!("{} {:?} {:?}{again}", stage.platform, stage.stage, step.lines)
 }
 
-/// Finds the result of a step, or makes it.
+/// Returns a step's cached result, or executes the step on a cache miss.
 pub(crate) async fn perform(
     work: &BuildState,
     below: StepBase<'_>,
     step: &Step,
 ) -> Result<(StepRecord, Key)> {
     check(work, step)?;
-    // A step begins when all that it needs is there.
+    // Report the step as started only once its sources are ready.
     let trees = read(work, below, &step.operation).await?;
     let entry = work.progress.begin(&step.title, &identity(work, below.stage, step));
     let found = match look_up(work, below, step, trees, &entry).await {
@@ -81,7 +81,8 @@ pub(crate) async fn perform(
     entry.done(made)
 }
 
-/// Finds the result of a step whose stages do not run. `files` is the digest of what it would read from them.
+/// Returns the cached result of a step whose source stages were skipped. `files` is the digest of its inputs
+/// from them.
 pub(crate) async fn take(
     work: &BuildState,
     below: StepBase<'_>,
@@ -92,17 +93,14 @@ pub(crate) async fn take(
     let entry = work.progress.begin(&step.title, &identity(work, below.stage, step));
     let _turn = work.builder.inner.steps.get(&key.digest).lock_owned().await;
     let Some(record) = known(work, below, step, &key, &entry).await else {
-        entry.output(
-            true,
-            b"the cache can't give this result, so the stages that it was to save will run\n".to_vec(),
-        );
+        entry.output(true, b"the cached result is unavailable; running the skipped stages\n".to_vec());
         return Err(Cause::NotInCache.into());
     };
     entry.cached();
     Ok((record, key))
 }
 
-/// The key that a step would have.
+/// Computes a step's cache key without executing it.
 pub(crate) async fn key(
     work: &BuildState,
     below: StepBase<'_>,
@@ -113,7 +111,7 @@ pub(crate) async fn key(
     Ok(look_up(work, below, step, trees, entry).await?.key)
 }
 
-/// Refuses a command that wants more than the build allows, also if its result is known.
+/// Rejects a step that lacks a required entitlement, even if its result is cached.
 pub(crate) fn check(work: &BuildState, step: &Step) -> Result<()> {
     match &step.operation {
         Operation::Run(command) => run::check(command, &work.request.run_options),
@@ -121,7 +119,7 @@ pub(crate) fn check(work: &BuildState, step: &Step) -> Result<()> {
     }
 }
 
-/// The result of an earlier build, here or elsewhere, if this build may use it.
+/// Looks up a step in the local and remote caches, unless its stage bypasses them.
 async fn known(
     work: &BuildState,
     below: StepBase<'_>,
@@ -140,7 +138,7 @@ async fn known(
     Some(record)
 }
 
-/// What a step needs, and the key that follows from it.
+/// A step's resolved inputs and its cache key.
 struct StepInputs {
     trees: Trees,
     fetched: Vec<Fetched>,
@@ -160,7 +158,7 @@ async fn look_up(
     Ok(StepInputs { trees, fetched, key })
 }
 
-/// Says why a file of the context is missing, if `.dockerignore` is the reason.
+/// Replaces a "not found" error with a more specific one if `.dockerignore` excludes the path.
 fn explain(error: Error, operation: &Operation, ignored: &Patterns) -> Error {
     match error.cause() {
         Cause::Files(CopyError::Tree(TreeError::NotFound(path)))
@@ -198,7 +196,7 @@ async fn make(
     let (draft, key) = match operation {
         Operation::Run(command) => {
             let around = run::RunMounts::prepare(work, &command, &trees).await?;
-            // The command has its own copy of the host's files now, so later changes do not count.
+            // The host files have been copied by now, so later changes cannot affect the command.
             let since = key.since(work, &step.operation, &trees).await;
             let draft = with_working_dir(&command, &dirs, draft).await?;
             let ran = run::run(work, &command, &dirs, draft, around, entry).await;
@@ -221,12 +219,12 @@ async fn make(
         rewrite.apply(&draft.upper(), begun)?;
         Ok(images.keep_draft(draft, &layers, digest, title)?)
     };
-    let record = blocking("keeping a layer", keep).await?;
+    let record = blocking("committing a layer", keep).await?;
     work.done(digest);
     Ok((record, key))
 }
 
-/// Makes the working directory of a command for its user, if the image lacks it. The runtime would make it for root.
+/// Creates a missing working directory owned by the command's user. The runtime would create it as root.
 async fn with_working_dir(run: &Run, below: &[PathBuf], draft: Draft) -> Result<Draft> {
     if run.user.is_empty() {
         return Ok(draft);
@@ -237,10 +235,10 @@ async fn with_working_dir(run: &Run, below: &[PathBuf], draft: Draft) -> Result<
         copy::make_dir(&path, Some(&user), &layer)?;
         Ok(draft)
     };
-    blocking("making the working directory", make).await
+    blocking("creating the working directory", make).await
 }
 
-/// Does what needs no process.
+/// Executes the operations that need no container: `COPY`, `ADD` and `WORKDIR`.
 fn write(
     operation: &Operation,
     (trees, fetched): (&Trees, &[Fetched]),

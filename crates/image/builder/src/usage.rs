@@ -1,7 +1,7 @@
-//! What builds keep for later builds, as `docker system df` shows it and `docker builder prune` removes it: results of steps,
-//! folders of `RUN --mount=type=cache`, contexts.
+//! Disk usage and pruning of the build cache: step results, cache mounts and contexts.
 //!
-//! What images need is never lost: a result whose layers belong to an image, too, is only forgotten.
+//! Backs `docker system df` and `docker builder prune`. Pruning a step whose layers belong to an image
+//! removes only the cache record.
 
 use crate::Builder;
 use crate::error::{Result, blocking, io};
@@ -13,70 +13,71 @@ use std::fs::File;
 use std::path::Path;
 use std::time::SystemTime;
 
-/// Something that is kept for later builds.
+/// An entry in the build cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CacheRecord {
-    /// Its name among all that is kept.
+    /// Unique ID of the entry.
     pub id: String,
-    /// What it is.
+    /// Type of the entry.
     pub kind: CacheRecordKind,
-    /// What it holds, for people.
+    /// Human-readable description.
     pub description: String,
-    /// Bytes of its own files.
+    /// Size in bytes, excluding parents.
     pub size: u64,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
-    /// When a build last used it.
+    /// Time of last use by a build.
     pub used: Timestamp,
-    /// How many builds used it, as far as that is counted.
+    /// Number of builds that used the entry. Always 0 for contexts and cache mounts.
     pub uses: u64,
-    /// Whether a build uses it now.
+    /// Whether a running build is using the entry.
     pub is_busy: bool,
-    /// Whether an image has its files too, so that removing it frees nothing.
+    /// Whether an image shares the files, in which case pruning frees no space.
     pub is_shared: bool,
-    /// The results that it builds upon, by their ids.
+    /// IDs of the entries that this one builds on.
     pub parents: Vec<String>,
 }
 
-/// What something is that is kept.
+/// The type of a build cache entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum CacheRecordKind {
     /// The result of a step.
     Step,
-    /// A folder of `RUN --mount=type=cache`.
+    /// The directory of a `RUN --mount=type=cache`.
     CacheMount,
-    /// A context that a client has sent.
+    /// A cached build context.
     Context,
 }
 
-/// What to remove.
+/// Selects the build cache entries to prune.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PruneRequest {
-    /// Only these kinds; empty: all.
+    /// Entry types to prune. Empty matches all types.
     pub kinds: Vec<CacheRecordKind>,
-    /// Only these ids; empty: all.
+    /// Entry IDs to prune. Empty matches all IDs.
     pub ids: Vec<String>,
-    /// Only what was not used since.
+    /// If set, only entries last used before this time are pruned.
     pub unused_since: Option<Timestamp>,
-    /// Also results that images have too.
+    /// Whether to also prune entries that are shared with images.
     pub with_shared: bool,
-    /// The newest of the chosen stay, as far as they fit into this.
+    /// Space within which the most recently used matching entries are kept.
     pub limits: StorageLimits,
 }
 
-/// How many bytes may stay, as `buildx prune` says it. 0 is no limit. Without any limit, nothing stays.
+/// The storage limits of `buildx prune`. A value of 0 is unset; if all are unset, nothing is kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StorageLimits {
-    /// So many may stay, whatever the other limits say.
+    /// Bytes that may be kept regardless of the other limits.
     pub reserved: u64,
-    /// No more may stay.
+    /// Maximum number of bytes to keep.
     pub max_used: u64,
-    /// So many should be free on the disk afterwards.
+    /// Target amount of free disk space in bytes.
     pub min_free: u64,
 }
 
 impl StorageLimits {
-    /// The bytes that may stay of `used`, when the disk has `free` ones; none if nothing may.
+    /// Returns how many of the `used` bytes to keep, given `free` bytes of disk space, or `None` to keep
+    /// nothing.
     fn bytes_to_keep(self, used: u64, free: u64) -> Option<u64> {
         let by_disk = used.saturating_sub(self.min_free.saturating_sub(free));
         let limits = [(self.max_used > 0).then_some(self.max_used), (self.min_free > 0).then_some(by_disk)];
@@ -86,7 +87,7 @@ impl StorageLimits {
 }
 
 impl PruneRequest {
-    /// What to remove of all that is kept, the longest unused first. The disk has `free` bytes.
+    /// Selects the entries to remove, least recently used first. `free` is the free disk space in bytes.
     fn choose(&self, kept: &[CacheRecord], free: u64) -> Vec<CacheRecord> {
         let mut chosen: Vec<CacheRecord> = kept.iter().filter(|one| self.means(one)).cloned().collect();
         chosen.sort_by_key(|one| std::cmp::Reverse(one.used));
@@ -112,29 +113,37 @@ impl PruneRequest {
     }
 }
 
-/// Takes note that a build uses what is in a folder, because the age decides what is removed first.
+/// Updates a directory's mtime, which pruning treats as its time of last use.
 pub(crate) fn record_use(dir: &Path) -> Result<()> {
     let noted = File::open(dir).and_then(|dir| dir.set_modified(SystemTime::now()));
-    noted.map_err(io("note the use of", dir))
+    noted.map_err(io("update the last-used time of", dir))
 }
 
-/// When a folder was last used, or when a file was written.
+/// Returns the mtime of `path`, or the Unix epoch if it is unavailable.
 pub(crate) fn last_change(path: &Path) -> Timestamp {
     let modified = path.metadata().and_then(|meta| meta.modified()).ok();
     modified.and_then(|time| Timestamp::try_from(time).ok()).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
 impl Builder {
-    /// All that is kept for later builds.
+    /// Lists all build cache entries.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the cache mounts cannot be listed or measured.
     pub async fn cache_records(&self) -> Result<Vec<CacheRecord>> {
         let this = self.clone();
         blocking("listing the build cache", move || this.list_cache_records()).await
     }
 
-    /// Removes some of it. Gives what was removed.
+    /// Removes the selected build cache entries and returns them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if free disk space cannot be determined, or if entries cannot be listed or removed.
     pub async fn prune(&self, removal: PruneRequest) -> Result<Vec<CacheRecord>> {
         let this = self.clone();
-        blocking("removing a part of the build cache", move || {
+        blocking("pruning the build cache", move || {
             let dir = &this.inner.config.dir;
             let disk = rustix::fs::statvfs(dir).map_err(|errno| io("measure", dir)(errno.into()))?;
             let chosen =

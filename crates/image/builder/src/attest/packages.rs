@@ -1,5 +1,4 @@
-//! The packages in an image, by the records that package managers keep: dpkg, apk, pip and npm. The database of rpm is
-//! not read.
+//! Package discovery for SBOMs, based on dpkg, apk, pip and npm metadata. The rpm database is not supported.
 
 use gantry_images::pack::{PackError, walk};
 use gantry_linux::root::Root;
@@ -8,28 +7,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::Path;
 
-/// Larger records are those of no honest package manager.
+/// Maximum number of bytes read from a package database.
 const MAX_DATABASE_SIZE: u64 = 64 << 20;
-/// The record of one package is smaller.
+/// Maximum number of bytes read from a single package's metadata file.
 const MAX_METADATA_SIZE: u64 = 1 << 20;
 const DPKG: &str = "var/lib/dpkg/status";
 const APK: [&str; 2] = ["lib/apk/db/installed", "usr/lib/apk/db/installed"];
 
-/// No honest name or version is longer, …
+/// Maximum length of a package name or version, in bytes. Packages that exceed it are skipped.
 const MAX_FIELD_LEN: usize = 300;
-/// … and no image that people use has more packages.
+/// Number of packages after which scanning stops.
 const MAX_PACKAGES: usize = 100_000;
 
-/// A package.
+/// A package installed in an image.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Package {
     pub name: String,
     pub version: String,
-    /// Its package URL (purl).
+    /// Package URL (purl).
     pub url: String,
 }
 
-/// Finds the packages, sorted by name.
+/// Returns the packages installed under `root`, sorted by name.
 pub fn find(root: &Root) -> Result<Vec<Package>, PackError> {
     let system = text(root, Path::new("etc/os-release"), MAX_METADATA_SIZE).unwrap_or_default();
     let system =
@@ -68,7 +67,7 @@ fn text(root: &Root, path: &Path, most: u64) -> Option<String> {
     Some(String::from_utf8_lossy(&text).into_owned())
 }
 
-/// The fields of a paragraph: `Name: value`.
+/// Parses the `Name: value` fields of a paragraph.
 fn fields(paragraph: &str) -> BTreeMap<&str, &str> {
     paragraph
         .lines()
@@ -80,7 +79,7 @@ fn fields(paragraph: &str) -> BTreeMap<&str, &str> {
 fn of_dpkg(text: &str, system: &str) -> Vec<Package> {
     let package = |paragraph: &str| {
         let fields = fields(paragraph);
-        // Removed packages leave their settings.
+        // dpkg still lists removed packages whose configuration files remain.
         if fields.get("Status").is_some_and(|status| !status.ends_with(" installed")) {
             return None;
         }
@@ -102,13 +101,13 @@ fn of_apk(text: &str, system: &str) -> Vec<Package> {
 }
 
 fn of_pip(text: &str) -> Option<Package> {
-    // The description follows behind an empty line.
+    // The headers end at the first blank line; the rest is the description.
     let fields = fields(text.split("\n\n").next()?);
     let name = fields.get("Name")?.to_lowercase().replace('_', "-");
     Some(package(&name, fields.get("Version")?, "pkg:pypi", ""))
 }
 
-/// Whether this is the record of a package, not one of a part of it: `node_modules/a` or `node_modules/@b/a`.
+/// Returns whether `path` is directly in a package root, such as `node_modules/a` or `node_modules/@b/a`.
 fn is_npm(path: &Path) -> bool {
     let parts: Vec<&str> = path.iter().rev().filter_map(|part| part.to_str()).collect();
     match parts.as_slice() {

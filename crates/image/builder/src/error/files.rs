@@ -4,76 +4,77 @@ use gantry_images::unpack::UnpackError;
 use std::io;
 use std::path::PathBuf;
 
-/// A tree that can't be read.
+/// An error from reading a file tree.
 #[derive(Debug, thiserror::Error)]
 pub enum TreeError {
-    /// There is no such file. The sentence is that of BuildKit.
+    /// The path does not exist. The message matches BuildKit's.
     #[error("\"{}\": not found", .0.display())]
     NotFound(PathBuf),
-    /// A file or a dangling link stands where the path needs a folder.
+    /// A path component that must be a directory is a file or a dangling symlink.
     #[error("{}: not a directory", .0.display())]
     NotADir(PathBuf),
-    /// Links lead to links without an end.
+    /// Path resolution exceeded the symlink limit.
     #[error("{}: too many levels of symbolic links", .0.display())]
     Loop(PathBuf),
-    /// Folders lie in folders without an end.
-    #[error("{}: too many folders in each other", .0.display())]
+    /// Directory nesting exceeds the depth limit.
+    #[error("{}: too many nested directories", .0.display())]
     TooDeep(PathBuf),
-    /// The kernel refused.
+    /// A system call failed.
     #[error("{operation} {}", path.display())]
     Refused {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
         /// The path in the tree.
         path: PathBuf,
-        /// The kernel's answer.
+        /// The underlying OS error.
         #[source]
         source: io::Error,
     },
 }
 
 impl TreeError {
-    /// Whether something was there a moment ago and has gone: people work in their folders while they are built.
+    /// Returns whether a file disappeared while it was being read, which happens when users edit the context
+    /// during a build.
     pub(crate) fn is_gone(&self) -> bool {
         matches!(self, TreeError::Refused { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 }
 
-/// Files that can't be copied.
+/// An error from copying files into a layer.
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
-    /// The source or the image can't be read.
+    /// The source or the destination image could not be read.
     #[error(transparent)]
     Tree(#[from] TreeError),
-    /// A folder would replace something else. The sentence is that of BuildKit.
+    /// A directory would replace a non-directory. The message matches BuildKit's.
     #[error("cannot copy to non-directory: {}", .0.display())]
     NotADir(PathBuf),
-    /// A file would replace a folder. The sentence is that of BuildKit.
+    /// A file would replace a directory. The message matches BuildKit's.
     #[error("cannot replace to directory {} with file", .0.display())]
     DirInTheWay(PathBuf),
-    /// Something stands where a folder is to be made.
+    /// A directory cannot be created because a non-directory exists at its path.
     #[error("mkdir {}: not a directory", .0.display())]
     NotADirectory(PathBuf),
-    /// An archive can't be unpacked.
-    #[error("unpack {}", path.display())]
+    /// An archive could not be unpacked.
+    #[error("failed to unpack {}", path.display())]
     Unpack {
-        /// The archive.
+        /// Path of the archive.
         path: PathBuf,
-        /// The cause.
+        /// The underlying extraction error.
         #[source]
         source: UnpackError,
     },
-    /// The caller did not bring what an item needs.
-    #[error("source {0} of the copy is not there")]
+    /// The caller supplied no input for the copy item at this index.
+    #[error("missing input for copy source {0}")]
     NoInput(usize),
-    /// The kernel refused.
+    /// A system call failed.
     #[error("{operation} {}", path.display())]
     Refused {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
         /// The path in the image.
         path: PathBuf,
-        /// The kernel's answer.
+        /// The underlying OS error.
         #[source]
         source: io::Error,
     },

@@ -1,7 +1,8 @@
-//! Git repositories, by the host's own `git`.
+//! Fetches Git repositories with the host's `git` executable.
 //!
-//! The repository is foreign, and so may be its submodules. So `git` sees no configuration of the system or of a user, asks nobody
-//! anything, runs no hooks, and speaks only the protocols of the network. Tokens are in its environment, never on its command line.
+//! Repositories and their submodules are untrusted, so `git` runs without system or user configuration,
+//! prompts or hooks, and is restricted to network protocols. Tokens are passed in the environment, never on
+//! the command line.
 
 mod command;
 
@@ -21,19 +22,19 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 
-/// A commit of a repository.
+/// A resolved commit in a remote repository.
 #[derive(Clone)]
 pub(crate) struct Commit {
     git: Git,
     caller: GitRunner,
     tenant: Tenant,
-    /// Its full name.
+    /// Full commit hash.
     pub id: String,
 }
 
-/// Finds the commit that is meant.
+/// Resolves a Git reference to a commit and verifies its checksum, if any.
 pub(crate) async fn find(builder: &Builder, git: &Git, inputs: &dyn Inputs) -> Result<Commit> {
-    // Submodules and redirects lead `git` anywhere.
+    // Submodules and redirects can make `git` connect to any address.
     inputs.policy().reach(&format!("the git repository {}", bare(&git.remote)))?;
     let caller = GitRunner::for_remote(&git.remote, builder, inputs).await?;
     let id = match &git.reference {
@@ -59,13 +60,14 @@ fn is_commit(text: &str) -> bool {
     matches!(text.len(), 40 | 64) && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-/// The commit behind a name, in what `git ls-remote` told. As with `git checkout`, branches come before tags.
+/// Finds the commit for `wanted` in `git ls-remote` output. As with `git checkout`, branches take precedence
+/// over tags.
 fn choose(told: &str, wanted: &str) -> Option<String> {
     let names = [
         wanted.to_owned(),
         format!("refs/{wanted}"),
         format!("refs/heads/{wanted}"),
-        // The commit behind the object of an annotated tag.
+        // Peel annotated tags to their commit.
         format!("{wanted}^{{}}"),
         format!("refs/tags/{wanted}^{{}}"),
         format!("refs/tags/{wanted}"),
@@ -77,7 +79,7 @@ fn choose(told: &str, wanted: &str) -> Option<String> {
 }
 
 impl Commit {
-    /// Its files. What an earlier build has checked out is used again.
+    /// Checks out the commit, reusing a checkout from an earlier build if possible.
     pub async fn files(&self, builder: &Builder) -> Result<Arc<Context>> {
         let Git { dir, keeps_git_dir, skips_submodules, has_commit_time, .. } = &self.git;
         let remote = self.caller.remote();
@@ -121,14 +123,14 @@ impl Commit {
         run(&["init", "--quiet"]).await?;
         run(&["remote", "add", "--", "origin", remote]).await?;
         if run(&["fetch", "--quiet", "--depth=1", "--no-tags", "origin", id]).await.is_err() {
-            // Some servers give only branches and tags.
+            // Some servers do not allow fetching by commit hash.
             run(&["fetch", "--quiet", "--tags", "origin", "+refs/heads/*:refs/remotes/origin/*"]).await?;
         }
         run(&["checkout", "--quiet", "--detach", id]).await.map(drop)
     }
 }
 
-/// Removes the repositories from a checkout and its submodules. Nothing else can have that name.
+/// Removes `.git` from a checkout and its submodules. Git does not allow tracked files with that name.
 fn forget_git(dir: &Path) -> Result<()> {
     let parent = File::open(dir).map_err(io("open", dir))?;
     remove_tree_at(parent.as_fd(), OsStr::new(".git")).map_err(io("remove .git in", dir))?;
@@ -140,7 +142,7 @@ fn forget_git(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Leaves only what is in one folder of a checkout.
+/// Replaces a checkout with its subdirectory `dir`.
 fn enter(files: &Path, dir: &str) -> std::io::Result<()> {
     let all = files.with_file_name("all");
     std::fs::rename(files, &all)?;
@@ -162,10 +164,10 @@ fn set_times(dir: &Path, time: std::time::SystemTime) -> Result<()> {
         } else if kind.is_file() {
             File::open(&path)
                 .and_then(|file| file.set_modified(time))
-                .map_err(io("change the time of", &path))?;
+                .map_err(io("set the modification time of", &path))?;
         }
     }
-    File::open(dir).and_then(|file| file.set_modified(time)).map_err(io("change the time of", dir))
+    File::open(dir).and_then(|file| file.set_modified(time)).map_err(io("set the modification time of", dir))
 }
 
 #[cfg(test)]

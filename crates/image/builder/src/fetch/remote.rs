@@ -1,4 +1,4 @@
-//! Contexts behind a URL: `docker build https://…`.
+//! Remote build contexts, as in `docker build https://…`.
 
 use super::{git, web};
 use crate::Builder;
@@ -12,14 +12,20 @@ use gantry_dockerfile::Git;
 use gantry_model::url::without_secrets;
 use std::sync::Arc;
 
-/// A site whose repositories have always been named without a scheme.
+/// For historical reasons, GitHub repositories may be given without a scheme.
 const GITHUB: &str = "github.com/";
-/// What a file is called that is no archive.
+/// File name given to a downloaded context that is not an archive.
 const DOCKERFILE: &str = "Dockerfile";
 
 impl Builder {
-    /// Gets the context behind a URL: a git repository, an archive, or a single Dockerfile. `keeps_git_dir` holds for repositories
-    /// whose URL does not say it.
+    /// Fetches a remote context: a Git repository, an archive or a single Dockerfile.
+    ///
+    /// `keeps_git_dir` is the default for Git URLs that do not set the option themselves.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the URL is invalid, the policy denies access to it, the download or checkout fails, or the
+    /// archive cannot be unpacked.
     pub async fn remote_context(
         &self,
         url: &str,
@@ -29,7 +35,7 @@ impl Builder {
     ) -> Result<Arc<Context>> {
         let whole = if url.starts_with(GITHUB) { format!("https://{url}") } else { url.to_owned() };
         let parsed = Git::parse(&whole).map_err(|error| Error::from(Cause::Client(error.to_string())))?;
-        // A repository of that site needs no `.git` at its end.
+        // The `.git` suffix is optional for GitHub repositories.
         let parsed = parsed.or_else(|| {
             let (remote, rest) = whole.split_once('#').unwrap_or((&whole, ""));
             url.starts_with(GITHUB).then(|| Git::parse(&format!("{remote}.git#{rest}")).ok().flatten())?
@@ -57,7 +63,12 @@ impl Builder {
         entry.done(files.await)
     }
 
-    /// Downloads one file, and leaves it as it is.
+    /// Downloads a single file without unpacking it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the policy denies access to the host, the request fails or times out, or the file cannot be
+    /// stored.
     pub async fn remote_file(
         &self,
         url: &str,

@@ -1,6 +1,7 @@
-//! Files behind URLs.
+//! HTTP downloads.
 //!
-//! A download is kept with what the server said about its version. So later builds only ask whether there is a newer one.
+//! Downloads are cached with their `ETag` and `Last-Modified` validators, so later builds send a conditional
+//! request.
 
 use super::{check, http_time};
 use crate::Builder;
@@ -20,31 +21,31 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 
-/// Names in the context of a download.
+/// Name of the downloaded file within its context.
 const CONTENT_FILE: &str = "content";
 const METADATA_FILE: &str = "about";
 const CHUNK_SIZE: usize = 128 * 1024;
-/// A server that sends nothing for so long has gone.
+/// Maximum time to wait for the next data from the server.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A file that was downloaded.
+/// A downloaded file.
 #[derive(Clone)]
 pub(crate) struct File {
     context: Arc<Context>,
-    /// The digest of its bytes.
+    /// Content digest.
     pub digest: Digest,
-    /// When it changed last, if the server told.
+    /// The `Last-Modified` time, if the server sent one.
     pub modified: Option<FileTime>,
 }
 
 impl File {
-    /// Opens it.
+    /// Opens the file for reading.
     pub fn open(&self) -> Result<std::fs::File> {
         Ok(self.context.tree().open(CONTENT_FILE)?)
     }
 }
 
-/// What is known of a download: a line each for digest, tag and time.
+/// Metadata of a cached download, stored as three lines: digest, `ETag` and `Last-Modified`.
 struct DownloadMetadata {
     digest: Digest,
     version: Version,
@@ -63,7 +64,7 @@ impl DownloadMetadata {
     }
 }
 
-/// Gets a file, or finds that the kept one is still right.
+/// Downloads a file unless the cached copy is still valid.
 pub(crate) async fn get(
     builder: &Builder,
     url: &str,
@@ -71,7 +72,7 @@ pub(crate) async fn get(
     inputs: &dyn Inputs,
     reporter: &Reporter,
 ) -> Result<File> {
-    // The key is written to the disk, so the query is only in its digest.
+    // The key is stored on disk and the query may contain secrets, so include it only as a digest.
     let (shown, whole) = (without_secrets(url), Digest::from_content(without_logins(url).as_bytes()));
     let key = inputs.policy().tenant().key(&format!("{shown}\0{whole}"));
     let download = |newer| download(builder.contexts().receive(&key), &shown, newer, checksum, reporter);
@@ -93,7 +94,7 @@ pub(crate) async fn get(
             None => check(&about.digest, checksum).map(|()| file(about, context)),
         };
     }
-    let missing = || Error::from(Cause::Client(format!("{shown}: the server says that nothing has changed")));
+    let missing = || Error::from(Cause::Client(format!("{shown}: unexpected 304 Not Modified response")));
     let newer = ask(builder, url, &Version::default(), inputs).await?.ok_or_else(missing)?;
     download(newer).await.map(|(about, context)| file(about, context))
 }
@@ -114,7 +115,7 @@ async fn ask(builder: &Builder, url: &str, known: &Version, inputs: &dyn Inputs)
     let first = Config { is_public_only, ..config.clone() };
     let asked = match ask(&first).await {
         Err(HttpError::Connect { source: ConnectError::NotPublic(host), .. }) => {
-            inputs.policy().reach(&format!("{host}, which is no public address"))?;
+            inputs.policy().reach(&format!("{host} (not a public address)"))?;
             ask(config).await
         }
         asked => asked,
@@ -137,11 +138,11 @@ async fn download(
         mode: 0o600,
         uid: 0,
         gid: 0,
-        // Each download counts as new.
+        // The current time ensures that the entry never matches an earlier download.
         modified: Timestamp::now(),
         xattrs: BTreeMap::new(),
     };
-    // The record of what this is comes first by its name, but it is known only at the end.
+    // Entries must be added in name order, so the metadata file is declared first and written last.
     let about = incoming.entry(entry(METADATA_FILE)).map_err(failed)?;
     let file = incoming.entry(entry(CONTENT_FILE)).map_err(failed)?;
     let (Some(mut about_file), Some(mut file)) = (about, file) else {

@@ -1,4 +1,4 @@
-//! Attributes are what a file has besides its name and its content: owner, mode, extended attributes, time.
+//! File metadata: owner, mode, extended attributes and modification time.
 
 use super::tree::carries;
 use gantry_linux::root::FileTime;
@@ -9,27 +9,27 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-/// How a file is created that must not be there yet.
+/// Flags for creating a file that must not already exist.
 pub(crate) const NEW_FILE: OFlags =
     OFlags::WRONLY.union(OFlags::CREATE).union(OFlags::EXCL).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-/// Opens a folder, but no link to one.
+/// Opens a directory without following a symlink.
 pub(crate) fn open_dir(parent: impl AsFd, name: &OsStr) -> io::Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     Ok(rustix::fs::openat(parent, name, flags, Mode::empty())?)
 }
 
-/// User and group id.
+/// A UID and GID.
 pub(crate) type Owner = (u32, u32);
 
-/// What a file or folder looks like.
+/// Metadata to apply to a file or directory.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Attributes {
-    /// None leaves what the kernel gives.
+    /// Owner, or `None` to leave it unchanged.
     pub owner: Option<Owner>,
     pub mode: u32,
     pub xattrs: Vec<(OsString, Vec<u8>)>,
-    /// None leaves the time when it was made.
+    /// Modification time, or `None` to leave it unchanged.
     pub modified: Option<FileTime>,
 }
 
@@ -43,7 +43,8 @@ impl Attributes {
         }
     }
 
-    /// Those that a client sends. Its marks of overlayfs would hide files of a layer.
+    /// Converts the metadata of a client's entry. Drops overlayfs attributes, which could hide files in lower
+    /// layers.
     pub fn sent(entry: &Entry) -> Attributes {
         let time = entry.modified.as_nanosecond();
         let second = 1_000_000_000;
@@ -63,13 +64,14 @@ impl Attributes {
         }
     }
 
-    /// Whether something with these attributes has the same owner and mode.
+    /// Returns whether `stat` already has this owner and mode.
     pub fn has_same_owner_and_mode(&self, stat: &Stat) -> bool {
         let face = Attributes::from_stat(stat);
         (self.owner, self.mode) == (face.owner, face.mode)
     }
 
-    /// Owner, then attributes (chown clears security.capability), then the mode (chown clears set-user-id).
+    /// Applies the metadata to an open file. Sets the owner first, because chown clears `security.capability`
+    /// and the setuid bit.
     pub fn apply(&self, fd: impl AsFd) -> io::Result<()> {
         let fd = fd.as_fd();
         if let Some((uid, gid)) = self.owner {
@@ -77,7 +79,7 @@ impl Attributes {
         }
         for (name, value) in &self.xattrs {
             match rustix::fs::fsetxattr(fd, name, value, XattrFlags::empty()) {
-                // BuildKit goes on, too, if the file system does not have them.
+                // Like BuildKit, ignore extended attributes that the file system does not support.
                 Err(Errno::OPNOTSUPP | Errno::PERM) => {}
                 other => other?,
             }
@@ -89,8 +91,10 @@ impl Attributes {
         }
     }
 
-    /// The same for something that must not be opened, without extended attributes. The caller has just made the name, in a folder
-    /// that nobody else writes to.
+    /// Applies the metadata, except extended attributes, by name. Intended for symlinks and special files,
+    /// which must not be opened.
+    ///
+    /// The caller must have just created `name` in a directory that has no other writers.
     pub fn apply_at(&self, dir: BorrowedFd<'_>, name: &OsStr, is_link: bool) -> io::Result<()> {
         if let Some((uid, gid)) = self.owner {
             let (uid, gid) = (Uid::from_raw(uid), Gid::from_raw(gid));

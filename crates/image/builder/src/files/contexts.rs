@@ -1,20 +1,20 @@
-//! Contexts are the files that clients send for their builds.
+//! Storage for the build contexts that clients send.
 //!
-//! A context of a folder is kept for the next build of it, so that only changes travel and are written. Each has a folder of its
-//! own, in which unchanged files are hard links to those of the context before. If nobody uses that one, its unchanged folders
-//! move over as a whole. So a context never changes while it is used: builds of one folder do not disturb each other, and layers may
-//! take its files by hard links, too.
+//! A context is cached so that the next build of the same directory transfers and writes only the changes.
+//! Each version has its own directory, in which unchanged files are hard links to the previous version. If
+//! that version is not in use, its unchanged subdirectories are moved instead. A context is therefore
+//! immutable while in use: concurrent builds do not interfere, and layers can hard link its files.
 //!
 //! ```text
-//! boot                   the run of the kernel in which all this was written
-//! trash/                 on the way out
-//! <name>.<number>/       the context of the key with this name; only the highest number counts
+//! boot                   kernel boot ID at the time of writing
+//! trash/                 directories awaiting deletion
+//! <name>.<number>/       a context: digest of its key, and version (the highest is current)
 //!     files/
-//!     key                the key, for people
-//!     index              what is in it; written last, so a folder without it is half
+//!     key                the key, for display
+//!     index              file index; written last, so its absence marks an incomplete context
 //! ```
 //!
-//! Nothing of this is synced to the disk. So a context does not outlive a restart of the machine.
+//! Contexts are never synced to disk, so they are discarded after a reboot.
 
 mod archive;
 mod incoming;
@@ -40,52 +40,54 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Changes with each start of the machine (random(4)).
+/// File whose content changes on every boot; see random(4).
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
-/// The longest key that is shown.
+/// Maximum number of characters of a key stored for display.
 const MAX_DISPLAYED_KEY_LEN: usize = 200;
 
-/// The files of a context. They do not change.
+/// A read-only build context.
 #[derive(Debug, Clone)]
 pub struct Context {
     tree: Arc<Tree>,
-    /// Where they came from, if that was no client.
+    /// Origin of a remote context, or `None` if the client supplied the files.
     material: Option<Material>,
 }
 
 impl Context {
-    /// Says where the files came from.
+    /// Returns the context with its remote origin attached.
     pub(crate) fn with_material(&self, material: Material) -> Arc<Context> {
         Arc::new(Context { material: Some(material), ..self.clone() })
     }
 
-    /// Where they came from, if that was no client.
+    /// Returns the origin of a remote context.
     pub(crate) fn material(&self) -> Option<&Material> {
         self.material.as_ref()
     }
 
-    /// The files.
+    /// Returns the context's file tree.
     pub fn tree(&self) -> Arc<Tree> {
         Arc::clone(&self.tree)
     }
 
-    /// The same files without some of them.
+    /// Returns a view of the context that hides the files matching `ignored`.
     pub fn without(&self, ignored: Patterns) -> Context {
         Context { tree: Arc::new(self.tree.without(ignored)), ..self.clone() }
     }
 
-    /// No files.
+    /// Returns an empty context.
     pub fn empty() -> Context {
         Context { tree: Arc::new(Tree::empty()), material: None }
     }
 
-    /// An open folder of this host, without what the patterns ignore. Nothing is copied, so its owner may still change it.
+    /// Uses an open host directory as a context, hiding the files that match `ignored`.
+    ///
+    /// The files are read in place, so they may change during the build.
     pub fn of_host(dir: OwnedFd, ignored: Patterns) -> Arc<Context> {
         Arc::new(Context { tree: Arc::new(Tree::of_host(dir, ignored)), material: None })
     }
 }
 
-/// The contexts of a node. Clones are handles to the same ones.
+/// A node's context store. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct Contexts(Arc<Inner>);
 
@@ -93,12 +95,12 @@ pub struct Contexts(Arc<Inner>);
 struct Inner {
     dir: PathBuf,
     trash: Arc<Trash>,
-    /// The newest context of each key, by the key's name.
+    /// Latest context for each key, indexed by the key's digest.
     kept: Mutex<HashMap<String, Arc<ContextDir>>>,
     number: AtomicU64,
 }
 
-/// The folder of a context. Dropping it removes the folder, unless it is kept.
+/// A context's directory, removed on drop unless `is_kept` is set.
 #[derive(Debug)]
 struct ContextDir {
     dir: PathBuf,
@@ -119,15 +121,21 @@ impl Drop for ContextDir {
         }
         if let Err(error) = self.trash.discard(&self.dir) {
             let error = gantry_model::error::chain(&error);
-            tracing::warn!(error, dir = %self.dir.display(), "remove a context that nobody needs");
+            tracing::warn!(error, dir = %self.dir.display(), "failed to remove an unused build context");
         }
     }
 }
 
 impl Contexts {
-    /// Opens the folder, and removes what is half or can't be trusted. Blocks.
+    /// Opens the store at `dir` and discards contexts that are incomplete, superseded or from a previous
+    /// boot. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `dir` cannot be created or listed, the boot ID cannot be read, or a stale context cannot be
+    /// discarded.
     pub fn open(dir: PathBuf) -> Result<Contexts> {
-        fs::create_dir_all(&dir).map_err(io("create folder", &dir))?;
+        fs::create_dir_all(&dir).map_err(io("create directory", &dir))?;
         let trash = Arc::new(Trash::open(dir.join("trash")).map_err(gantry_images::Error::from)?);
         let boot = fs::read(BOOT_ID_PATH).map_err(io("read", BOOT_ID_PATH))?;
         let mark = dir.join("boot");
@@ -147,8 +155,8 @@ impl Contexts {
             }
         }
         if !is_same_boot && let Err(error) = fs::write(&mark, boot) {
-            // On a full disk, the next opening trusts nothing of this one.
-            tracing::warn!(%error, file = %mark.display(), "contexts of builds are not kept");
+            // Tolerate a full disk. The only consequence is that the next start discards all contexts.
+            tracing::warn!(%error, file = %mark.display(), "failed to record the boot ID; cached build contexts will be discarded on restart");
         }
         let place = |dir| ContextDir { dir, trash: Arc::clone(&trash), is_kept: AtomicBool::new(true) };
         let kept = kept.into_iter().map(|(name, (_, dir))| (name, Arc::new(place(dir)))).collect();
@@ -156,23 +164,28 @@ impl Contexts {
         Ok(Contexts(Arc::new(Inner { dir, trash, kept, number })))
     }
 
-    /// Begins to receive a context. What is kept under the same key does not have to be sent again. The key is what the client calls
-    /// its folder, and which part of it is sent; any text will do.
+    /// Starts receiving a context. Files already cached under `key` do not need to be sent again.
+    ///
+    /// `key` is an arbitrary string that identifies the client's directory and the subset being sent.
     pub fn receive(&self, key: &str) -> Incoming {
         Incoming::new(self.clone(), key)
     }
 
-    /// The context that is kept under a key.
+    /// Returns the context cached under `key`, if any.
     pub fn find(&self, key: &str) -> Option<Arc<Context>> {
         let place = self.kept().get(&name_of(key)).cloned()?;
         let found = read_index(&place).and_then(|index| {
             record_use(&place.dir)?;
             open_context(place, Some(Arc::new(index)))
         });
-        found.inspect_err(|error| tracing::warn!(error = error.whole(), "a kept context is not used")).ok()
+        found
+            .inspect_err(|error| {
+                tracing::warn!(error = error.whole(), "ignoring an unreadable cached build context")
+            })
+            .ok()
     }
 
-    /// Begins a context whose files are written by somebody else.
+    /// Creates a context directory for the caller to populate.
     pub(crate) fn begin(&self, key: &str) -> Result<PendingContext> {
         Ok(PendingContext {
             contexts: self.clone(),
@@ -185,16 +198,16 @@ impl Contexts {
         self.0.kept.lock()
     }
 
-    /// A new folder for files, which is removed unless it is kept.
+    /// Creates a context directory that is removed on drop unless it is passed to `keep`.
     fn create_context_dir(&self, name: &str) -> Result<Arc<ContextDir>> {
         let number = self.0.number.fetch_add(1, Ordering::Relaxed);
         let dir = self.0.dir.join(format!("{name}.{number}"));
         let place = ContextDir { dir, trash: Arc::clone(&self.0.trash), is_kept: AtomicBool::new(false) };
-        fs::create_dir_all(place.files()).map_err(io("create folder", place.files()))?;
+        fs::create_dir_all(place.files()).map_err(io("create directory", place.files()))?;
         Ok(Arc::new(place))
     }
 
-    /// Makes this the context of a key.
+    /// Writes the index and caches the context under `key`, replacing the previous version.
     fn keep(&self, key: &str, place: Arc<ContextDir>, index: Index) -> Result<Arc<Context>> {
         let write = |name: &str, content: &[u8]| {
             let path = place.dir.join(name);
@@ -210,13 +223,14 @@ impl Contexts {
         open_context(place, Some(Arc::new(index)))
     }
 
-    /// Forgets the context of a key, if only the caller uses it. Then the caller may take it apart.
+    /// Evicts a context if the caller is its only user. Returns `true` if the caller may now move files out
+    /// of it.
     fn give_up(&self, key: &str, place: &Arc<ContextDir>) -> bool {
         let (mut kept, name) = (self.kept(), name_of(key));
-        // The map has one, and the caller. Others get theirs from the map.
+        // The map and the caller hold one reference each. New references come only from the locked map.
         let is_alone =
             Arc::strong_count(place) == 2 && kept.get(&name).is_some_and(|kept| Arc::ptr_eq(kept, place));
-        // Without its index, the next process knows that it is half.
+        // Removing the index marks the context as incomplete in case of a crash.
         let is_given_up = is_alone && fs::remove_file(place.dir.join("index")).is_ok();
         if is_given_up {
             kept.remove(&name);
@@ -225,7 +239,7 @@ impl Contexts {
         is_given_up
     }
 
-    /// All kept contexts. Blocks.
+    /// Lists all cached contexts. Performs blocking I/O.
     pub fn list(&self) -> Vec<CacheRecord> {
         let kept: Vec<Arc<ContextDir>> = self.kept().values().cloned().collect();
         let show = |place: Arc<ContextDir>| {
@@ -237,13 +251,13 @@ impl Contexts {
             Some(CacheRecord {
                 id: place.dir.file_name()?.to_string_lossy().into_owned(),
                 kind: CacheRecordKind::Context,
-                // What follows a zero byte tells contexts of one name apart, and is not for people.
+                // The part after the NUL only distinguishes contexts with the same name, so hide it.
                 description: format!("context {}", key.split('\0').next().unwrap_or_default()),
                 size: index::size(&head)?,
                 created: used,
                 used,
                 uses: 0,
-                // The map has one, and this list.
+                // The map and this list hold one reference each.
                 is_busy: Arc::strong_count(&place) > 2,
                 is_shared: false,
                 parents: Vec::new(),
@@ -252,14 +266,14 @@ impl Contexts {
         kept.into_iter().filter_map(show).collect()
     }
 
-    /// Forgets the context of a key.
+    /// Evicts the context cached under `key`.
     fn forget(&self, key: &str) {
         if let Some(place) = self.kept().remove(&name_of(key)) {
             place.is_kept.store(false, Ordering::Relaxed);
         }
     }
 
-    /// Forgets kept contexts. Builds that use one go on.
+    /// Evicts the contexts with the given IDs. Running builds can continue to use them.
     pub fn remove(&self, ids: &[String]) {
         self.kept().retain(|_, place| {
             let name = place.dir.file_name().unwrap_or_default();
@@ -278,12 +292,12 @@ pub(crate) struct PendingContext {
 }
 
 impl PendingContext {
-    /// The folder for the files.
+    /// Returns the directory to populate.
     pub fn files(&self) -> PathBuf {
         self.context_dir.files()
     }
 
-    /// Everything is there. Blocks.
+    /// Indexes the files and caches the context. Performs blocking I/O.
     pub fn done(self) -> Result<Arc<Context>> {
         let index = digest::index(&Tree::of_kept(&self.files(), None, Arc::clone(&self.context_dir) as _)?)?;
         self.contexts.keep(&self.key, self.context_dir, index)
@@ -295,19 +309,19 @@ fn read_index(place: &ContextDir) -> Result<Index> {
     fs::read(&path).and_then(Index::parse).map_err(io("read", path))
 }
 
-/// Name and number of a context's folder.
+/// Splits a context directory name into key digest and version number.
 fn parts(dir: &Path) -> Option<(String, u64)> {
     let (name, number) = dir.file_name()?.to_str()?.split_once('.')?;
     Some((name.to_owned(), number.parse().ok()?))
 }
 
-/// Keys are foreign text, so folders are named by their digests.
+/// Returns the directory name for a key. Keys are untrusted, so they are hashed.
 fn name_of(key: &str) -> String {
     Digest::from_content(key.as_bytes()).hex()[..32].to_owned()
 }
 
 fn open_context(place: Arc<ContextDir>, index: Option<Arc<Index>>) -> Result<Arc<Context>> {
-    // As long as this process lives, no other context gets this folder.
+    // The path is a valid identity because this process never reuses it.
     let tree = Tree::of_kept(&place.files(), index, Arc::clone(&place) as _)?
         .identified(&place.dir.to_string_lossy());
     Ok(Arc::new(Context { tree: Arc::new(tree), material: None }))

@@ -1,11 +1,14 @@
-//! To copy is to write the files of a `COPY` or `ADD` into the folder of a new layer, over the layers below.
+//! Executes `COPY` and `ADD` by writing directly into the upper directory of a new layer.
 //!
-//! The layer is not mounted. What counts is what the image looks like once it lies above the others, so folders of the image that get
-//! something appear in it as they are below. The rules are those of BuildKit (§5 of the facts for the builder):
+//! The layer is not mounted, so this module emulates overlayfs copy-up: directories that receive files are
+//! recreated with their metadata from the lower layers. The semantics are BuildKit's:
 //!
-//! - The target's own path follows links. Inside a copied folder, a file replaces a link, and a folder can't replace one.
-//! - A copied folder brings its content. New folders on the way get mode 755, `--chmod` and `--chown`.
-//! - Folders that are in both are merged and then look as in the source. The target itself keeps all but its time.
+//! - Symlinks in the destination path are followed. Within a copied directory, a file can replace a symlink,
+//!   but a directory cannot.
+//! - Copying a directory copies its contents. Missing parent directories get mode 755, subject to `--chmod`
+//!   and `--chown`.
+//! - Directories present on both sides are merged and take the source's metadata. The destination directory
+//!   itself takes only the source's mtime.
 
 mod archive;
 mod links;
@@ -42,35 +45,37 @@ impl CopyError {
 /// The layer that a step writes.
 #[derive(Debug, Clone, Copy)]
 pub struct Layer<'a> {
-    /// Its folder: an upper folder of overlayfs that is not mounted.
+    /// The layer's overlayfs upper directory, which must not be mounted.
     pub upper: &'a Path,
-    /// The folders of the layers below, the topmost first.
+    /// Directories of the lower layers, from top to bottom.
     pub below: &'a [PathBuf],
-    /// Whether its files must be its own, because somebody will change them.
+    /// Disables hard links to the source, for files that will be modified in place.
     pub has_own_files: bool,
 }
 
-/// What an item of a copy brings. A text needs nothing.
+/// The data for one item of a copy.
 #[derive(Debug, Clone, Copy)]
 pub enum Input<'a> {
     /// The source of [`Item::Files`], or the files of [`Item::Git`].
     Tree(&'a Tree),
-    /// The downloaded file of [`Item::Url`], from where it is open.
+    /// The downloaded file of [`Item::Url`], read from its current offset, and its mtime.
     File(&'a File, Option<FileTime>),
-    /// The item has all that it needs.
+    /// No input, for items with inline content.
     Nothing,
 }
 
-/// Files behind a URL can be read by their owner only.
+/// Mode of downloaded files: accessible only to the owner.
 const DOWNLOAD_MODE: u32 = 0o600;
 const INLINE_FILE_MODE: u32 = 0o644;
 
-/// Writes the files of a `COPY` or `ADD` into a layer. There is one input for each item.
+/// Writes the files of a `COPY` or `ADD` into a layer. `inputs` has one element per item.
 ///
-/// Files of the source and of the layer may share their inodes, so nobody may write to them in place.
+/// The source and the layer may share inodes afterward, so neither may be modified in place.
 ///
 /// # Errors
-/// After an error the layer is not complete. The caller throws it away.
+///
+/// Fails if a source or input is missing, a file conflicts with a directory, an archive cannot be unpacked,
+/// or a system call fails. The layer is then incomplete and must be discarded.
 pub fn copy(copy: &Copy, inputs: &[Input<'_>], layer: &Layer<'_>) -> Result<()> {
     let mut copier = Copier::new(copy, layer)?;
     for (index, item) in copy.items.iter().enumerate() {
@@ -104,7 +109,14 @@ pub fn copy(copy: &Copy, inputs: &[Input<'_>], layer: &Layer<'_>) -> Result<()> 
     Ok(())
 }
 
-/// Copies a file, or a folder with its mode and owner, into a plain folder that somebody will write to.
+/// Copies `path` into the plain directory `dir` without hard links to the source, so the copy can be
+/// modified.
+///
+/// If `path` is a subdirectory of the tree, `dir` also takes its mode and owner.
+///
+/// # Errors
+///
+/// Fails if `path` is missing or unreadable, or if `dir` cannot be written.
 pub fn fill(tree: &Tree, path: &str, dir: &Path) -> Result<()> {
     let copy = Copy {
         items: Vec::new(),
@@ -117,7 +129,7 @@ pub fn fill(tree: &Tree, path: &str, dir: &Path) -> Result<()> {
     let mut copier = Copier::new(&copy, &Layer { upper: dir, below: &[], has_own_files: true })?;
     for found in matches(tree, &Selection::Path(path.to_owned()))? {
         let own = match &found.what {
-            // Clients do not send the mode of a context's own folder, so it does not count.
+            // Skip the root: clients do not send the mode of the context directory itself.
             Object::Dir(source) if source.path().parent().is_some() => source.own_stat()?,
             _ => None,
         };
@@ -130,7 +142,11 @@ pub fn fill(tree: &Tree, path: &str, dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Makes a folder with mode 755 and its parents, where there is none. `owner` is `user[:group]`; without one they belong to root.
+/// Creates a directory and any missing parents with mode 755. `owner` is `user[:group]` and defaults to root.
+///
+/// # Errors
+///
+/// Fails if a path component is not a directory, the image cannot be read, or the layer cannot be written.
 pub fn make_dir(path: &str, owner: Option<&str>, layer: &Layer<'_>) -> Result<()> {
     let image = layer.image()?;
     let owner = owner.map(|owner| owner::resolve(&image, owner)).transpose()?;
@@ -142,7 +158,7 @@ pub fn make_dir(path: &str, owner: Option<&str>, layer: &Layer<'_>) -> Result<()
 }
 
 impl Layer<'_> {
-    /// The image as it looks with this layer.
+    /// Returns the merged view of this layer and the lower layers.
     fn image(&self) -> Result<Tree> {
         let layers: Vec<PathBuf> = std::iter::once(self.upper)
             .chain(self.below.iter().map(PathBuf::as_path))
@@ -155,7 +171,7 @@ impl Layer<'_> {
 struct Copier<'a> {
     image: Tree,
     target: &'a str,
-    /// What new folders on the way look like.
+    /// Metadata for implicitly created parent directories.
     new: Attributes,
     writer: Writer<'a>,
 }
@@ -165,7 +181,7 @@ impl<'a> Copier<'a> {
         let image = layer.image()?;
         let owner = copy.owner.as_deref().map(|owner| owner::resolve(&image, owner)).transpose()?;
         let mode = match &copy.mode {
-            // Docker makes them under a mask of 022.
+            // Docker creates parent directories with umask 022.
             Some(Mode::Exact(mode)) => mode & 0o755,
             _ => 0o755,
         };
@@ -177,7 +193,7 @@ impl<'a> Copier<'a> {
         Ok(Copier { image, target: &copy.target, new, writer })
     }
 
-    /// Copies something that a source matches.
+    /// Copies one match of a source.
     fn take(&mut self, found: Match, sieve: &SelectionFilter<'_>, unpack: bool) -> Result<()> {
         self.writer.links.next();
         match found.what {
@@ -205,7 +221,7 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// Writes a file that is in no tree.
+    /// Writes a downloaded or inline file.
     fn file(
         &mut self,
         name: &OsStr,
@@ -220,7 +236,7 @@ impl<'a> Copier<'a> {
         self.writer.write(&target, &name, &attributes, content)
     }
 
-    /// The folder and the name where a single file goes.
+    /// Returns the destination directory and name for a single file.
     fn destination(&self, name: &OsStr) -> Result<(Rc<Target>, OsString)> {
         let wants_dir = self.target.ends_with('/') || self.target.ends_with("/.");
         let ResolvedPath { dirs, end } = self.image.find(self.target)?;
@@ -236,5 +252,5 @@ impl<'a> Copier<'a> {
     }
 }
 
-/// What `--chown` and `--chmod` say.
+/// The values of `--chown` and `--chmod`.
 type Access<'a> = (Option<Owner>, Option<&'a Mode>);

@@ -1,4 +1,5 @@
-//! A crew links and copies files on all processors, because the kernel takes much longer for a small file than we take to ask for it.
+//! A thread pool that hard links and copies files on all CPUs. For small files, time spent in the kernel
+//! dominates.
 
 use super::attributes::{Attributes, NEW_FILE, Owner};
 use super::tree::xattrs;
@@ -14,36 +15,36 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
-/// So many files are brought in one go.
+/// Maximum number of files per job.
 const BATCH_SIZE: usize = 256;
-/// So many jobs wait for a thread. Each has two folders open.
+/// Maximum number of queued jobs. Each holds two directories open.
 const QUEUE_DEPTH: usize = 32;
-/// Smaller files are read and written at once.
+/// Files below this size in bytes are copied through a buffer.
 const SMALL_FILE_SIZE: usize = 64 * 1024;
 
-/// How a file gets into another folder.
+/// How a file is transferred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CopyMethod {
-    /// As another name of the same file, if that is possible.
+    /// Hard link, falling back to a copy.
     Link,
-    /// As a copy, perhaps with another owner.
+    /// Copy, optionally with a new owner.
     Copy(Option<Owner>),
 }
 
-/// Files that are to be brought from one folder into another.
+/// A batch of files to transfer between two directories.
 struct Job {
     how: CopyMethod,
     from: Arc<OwnedFd>,
     to: Arc<OwnedFd>,
-    /// The other folder's path, for messages.
+    /// Destination path, for error messages.
     path: PathBuf,
     names: Vec<OsString>,
 }
 
-/// What went wrong, and with which file.
+/// The path that failed, and its error.
 type Failure = (PathBuf, io::Error);
 
-/// Threads that bring files. Dropping this waits for them, so that nobody writes to the folders any more.
+/// A pool of copy threads. Dropping it joins them, so no writes occur afterward.
 #[derive(Default)]
 pub(crate) struct CopyPool {
     jobs: Option<SyncSender<Job>>,
@@ -52,7 +53,8 @@ pub(crate) struct CopyPool {
 }
 
 impl CopyPool {
-    /// Brings a file into a new folder, in which nothing else has its name. It is there only after [`CopyPool::done`].
+    /// Queues a file for transfer. `name` must not exist in the destination. Call [`CopyPool::done`] to wait
+    /// for completion.
     pub fn submit(
         &mut self,
         how: CopyMethod,
@@ -76,7 +78,7 @@ impl CopyPool {
         }
     }
 
-    /// Whether files are on their way.
+    /// Returns whether transfers may still be pending.
     pub fn is_busy(&self) -> bool {
         self.next.is_some() || self.jobs.is_some()
     }
@@ -94,11 +96,11 @@ impl CopyPool {
             self.threads = (0..count).map(start).collect();
             jobs
         });
-        // Threads that have failed take no more jobs; `done` tells why.
+        // Sending fails only if all workers have failed, which `done` reports.
         let _ = jobs.send(job);
     }
 
-    /// Waits for all files.
+    /// Waits for all transfers and returns the first failure.
     pub fn done(&mut self) -> Result<(), Failure> {
         self.begin();
         self.jobs = None;
@@ -113,7 +115,7 @@ impl CopyPool {
 impl Drop for CopyPool {
     fn drop(&mut self) {
         self.next = None;
-        // After an error of somebody else, nobody needs the files.
+        // Work remains only if the copy has already failed, so the result is irrelevant.
         let _ = self.done();
     }
 }
@@ -133,8 +135,8 @@ fn work(waiting: &Mutex<Receiver<Job>>) -> Result<(), Failure> {
     }
 }
 
-/// Gives a file of one folder the same name in another one. It is a copy if there can be no link: on another file system, or if the
-/// file has too many names already.
+/// Hard links `name` from one directory into another. Falls back to a copy, for example across file systems
+/// or at the link limit.
 pub(crate) fn link_or_copy(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     match rustix::fs::linkat(from, name, to, name, AtFlags::empty()) {
         Err(Errno::XDEV | Errno::MLINK | Errno::PERM) => copy(from, to, name, None, &mut Vec::new()),
@@ -151,7 +153,7 @@ fn copy(
 ) -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let mut source = match rustix::fs::openat(from, name, flags, Mode::empty()) {
-        // Files of the host get another owner. People work there, and this one has gone.
+        // `owner` is set only for host files, which users may delete during the build.
         Err(Errno::NOENT) if owner.is_some() => return Ok(()),
         other => File::from(other?),
     };
@@ -164,7 +166,7 @@ fn copy(
         source.read_to_end(buffer)?;
         target.write_all(buffer)?;
     } else {
-        // The kernel copies, and shares the blocks if the file system can.
+        // Copies in the kernel, using reflinks where the file system supports them.
         io::copy(&mut source, &mut target)?;
     }
     attributes.apply(&target)

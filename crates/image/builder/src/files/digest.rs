@@ -1,8 +1,9 @@
-//! Digests tell whether a build reads the same files as an earlier one.
+//! Content digests of source files, used in cache keys.
 //!
-//! Names, kinds, modes, owners, extended attributes, link targets and content count, times do not. So a checkout of the same
-//! commit on another machine finds the same results. Unlike in BuildKit, access lists count, because they are copied.
-//! It does not count where the files come from: a stage that ran again and made the same files leaves later steps as they are.
+//! A digest covers names, file types, modes, owners, extended attributes, symlink targets and content. It
+//! excludes timestamps, so checkouts of one commit on different machines share cache entries. Unlike in
+//! BuildKit, ACLs are included, because they are copied. The origin of the files is excluded, so rerunning a
+//! stage with identical output does not invalidate later steps.
 
 use super::attributes::Attributes;
 use super::index::{Index, Kind, Record};
@@ -26,10 +27,11 @@ use std::sync::Arc;
 
 type Result<T> = std::result::Result<T, TreeError>;
 
-/// The digest of all files of trees that a `COPY` or `ADD` takes.
+/// Computes the digest of the files that a `COPY` or `ADD` selects from `trees`.
 ///
 /// # Errors
-/// A source that does not exist.
+///
+/// Fails if a source does not exist or cannot be read.
 pub fn of_copy(copy: &Copy, trees: &BTreeMap<Source, Arc<Tree>>) -> Result<Digest> {
     let mut list = Hasher::default();
     for item in &copy.items {
@@ -42,7 +44,7 @@ pub fn of_copy(copy: &Copy, trees: &BTreeMap<Source, Arc<Tree>>) -> Result<Diges
                     list.update("file ");
                     add(&mut list, &found.name, &of_entry(&dir, &entry, &mut Vec::new())?, None);
                 }
-                // The folder itself is not copied, so neither its name nor its mode counts.
+                // Only the contents are copied, so the directory's own name and mode are excluded.
                 Object::Dir(dir) => {
                     let content = Walk::new(&sieve).content(&dir, &Scope::default())?;
                     list.update("folder ");
@@ -55,7 +57,11 @@ pub fn of_copy(copy: &Copy, trees: &BTreeMap<Source, Arc<Tree>>) -> Result<Diges
     Ok(list.finish())
 }
 
-/// The digest of a file or a folder with all that is in it.
+/// Computes the digest of a file, or of a directory and its contents.
+///
+/// # Errors
+///
+/// Fails if `path` does not exist, or if it or any entry below it cannot be read.
 pub fn of_path(tree: &Tree, path: &str) -> Result<Digest> {
     let place = tree.find(path)?;
     let dir = place.dir();
@@ -73,7 +79,7 @@ pub fn of_path(tree: &Tree, path: &str) -> Result<Digest> {
     }
 }
 
-/// The index of a tree that nobody has sent.
+/// Builds the index of a locally created tree by scanning it.
 pub(crate) fn index(tree: &Tree) -> Result<Index> {
     let mut index = Index::new();
     list(tree.root(), &mut index, &mut Vec::new())?;
@@ -105,7 +111,7 @@ fn list(dir: &TreeDir, index: &mut Index, buffer: &mut Vec<u8>) -> Result<()> {
     Ok(())
 }
 
-/// Stands where nothing is.
+/// Placeholder for missing or empty content.
 pub(crate) const ZERO_DIGEST: Digest = Digest::from_bytes([0; 32]);
 const CHUNK_SIZE: usize = 128 * 1024;
 
@@ -119,7 +125,7 @@ impl<'a> Walk<'a> {
         Walk { sieve, buffer: Vec::new() }
     }
 
-    /// The digest of what is taken of a folder's content; none if that is nothing.
+    /// Computes the digest of a directory's selected contents, or `None` if nothing is selected.
     fn content(&mut self, dir: &TreeDir, scope: &Scope) -> Result<Option<Digest>> {
         if self.sieve.is_open()
             && let Some((index, numbers)) = dir.records()
@@ -152,7 +158,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// The same as [`Walk::content`] for a whole folder, without a look at the disk.
+/// Computes the unfiltered result of [`Walk::content`] from the index, without disk access.
 fn of_records(index: &Index, mut numbers: Range<usize>, depth: usize) -> Result<Option<Digest>> {
     let mut list = None;
     while let Some(number) = numbers.next() {
@@ -174,7 +180,7 @@ fn of_records(index: &Index, mut numbers: Range<usize>, depth: usize) -> Result<
 }
 
 fn add(list: &mut Hasher, name: &OsStr, object: &Digest, content: Option<&Digest>) {
-    // Names have no NUL, so the list is clear.
+    // Names cannot contain NUL, so the encoding is unambiguous.
     list.update(name.as_bytes());
     list.update([0]);
     list.update(object.as_bytes());
@@ -183,7 +189,7 @@ fn add(list: &mut Hasher, name: &OsStr, object: &Digest, content: Option<&Digest
     }
 }
 
-/// The digest of a folder without its content.
+/// Computes the digest of a directory's own metadata.
 fn of_dir(dir: &TreeDir) -> Result<Digest> {
     if let Some(known) = dir.known() {
         return Ok(known);
@@ -193,7 +199,7 @@ fn of_dir(dir: &TreeDir) -> Result<Digest> {
     Ok(of_object(FileType::Directory, &attributes, &[]))
 }
 
-/// The digest of something that is no folder.
+/// Computes the digest of a non-directory entry.
 fn of_entry(dir: &TreeDir, entry: &Entry, buffer: &mut Vec<u8>) -> Result<Digest> {
     match look_at(dir, entry, buffer) {
         Err(error) if error.is_gone() => Ok(ZERO_DIGEST),
@@ -206,7 +212,7 @@ fn look_at(dir: &TreeDir, entry: &Entry, buffer: &mut Vec<u8>) -> Result<Digest>
         return Ok(known);
     }
     let stat = dir.stat(entry)?;
-    // Files of the host are looked at again in each build, and few of them change.
+    // Host files are scanned in every build but rarely change, so cache their digests.
     let seen = (dir.origin() == Origin::Foreign).then(|| StatKey::from_stat(&stat));
     if let Some(known) = seen.as_ref().and_then(StatKey::known) {
         return Ok(known);
@@ -230,7 +236,7 @@ fn look_at(dir: &TreeDir, entry: &Entry, buffer: &mut Vec<u8>) -> Result<Digest>
     Ok(digest)
 }
 
-/// The digest of a file's bytes.
+/// Hashes a file's content.
 fn of_content(file: &mut File, buffer: &mut Vec<u8>) -> io::Result<Digest> {
     let mut content = Hasher::default();
     buffer.resize(CHUNK_SIZE, 0);
@@ -244,11 +250,11 @@ fn of_content(file: &mut File, buffer: &mut Vec<u8>) -> io::Result<Digest> {
     }
 }
 
-/// The digest of something without its name. The content is the digest of a file's bytes, the target of a link, or the number of a
-/// device.
+/// Computes the digest of an entry, excluding its name. `content` is a file's content digest, a symlink
+/// target or a device number.
 pub(crate) fn of_object(kind: FileType, attributes: &Attributes, content: &[u8]) -> Digest {
     let mut text = Vec::with_capacity(64 + content.len());
-    // Links have no mode of their own.
+    // The mode of a symlink is meaningless.
     let mode = if kind == FileType::Symlink { 0 } else { attributes.mode };
     let (uid, gid) = attributes.owner.unwrap_or_default();
     for number in [kind.as_raw_mode(), mode, uid, gid] {

@@ -1,8 +1,8 @@
-//! The index of a kept context tells what is in it: for each name what the client said of it, and a digest.
+//! The index of a cached context, with a metadata digest and a content digest for each path.
 //!
-//! The file is a list of records in the order in which clients send them, and is used as it is, because a context may have
-//! millions of files. A record is: kind, size, stamp, digest, length of the path,
-//! path. Numbers have their little end first.
+//! Records are stored in transfer order and accessed without deserialization, because a context can have
+//! millions of files. Each consists of kind, size, stamp, digest, path length and path. Integers are
+//! little-endian.
 
 use gantry_images::hasher::Hasher;
 use gantry_model::build::Entry;
@@ -14,47 +14,47 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// Begins the file. It changes with the form of the records.
+/// File signature. Must change whenever the record format does.
 const MAGIC: &[u8; 8] = b"gtyctx01";
-/// The magic and the size of all files.
+/// Length in bytes of the header: the signature and the total size of all files.
 pub(crate) const HEADER_LEN: usize = 16;
-/// Where the parts of a record stand.
+/// Byte offset of the size within a record. The other fields follow.
 const SIZE_OFFSET: usize = 1;
 const STAMP_OFFSET: usize = SIZE_OFFSET + 8;
 const DIGEST_OFFSET: usize = STAMP_OFFSET + 32;
 const PATH_OFFSET: usize = DIGEST_OFFSET + 32 + 2;
 
-/// What is in a context.
+/// A sorted list of the entries in a context.
 #[derive(Debug)]
 pub(crate) struct Index {
     bytes: Vec<u8>,
-    /// Where each record begins.
+    /// Byte offset of each record.
     starts: Vec<usize>,
 }
 
-/// What is known of one name.
+/// The index record for one path.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Record<'a> {
     pub kind: Kind,
-    /// Bytes of a file.
+    /// File size in bytes.
     pub size: u64,
-    /// The digest of all that the client said of it, its time too.
+    /// Digest of the metadata sent by the client, including the mtime. Used to detect changes.
     pub stamp: Digest,
-    /// The digest that counts for caches.
+    /// Digest used in cache keys.
     pub digest: Digest,
     pub path: &'a [u8],
 }
 
-/// What has to be done to take something over into another context.
+/// The entry type, which determines how it is carried over to a new context version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// It has to be made anew.
+    /// A directory, which is recreated.
     Dir = 0,
-    /// A hard link is enough.
+    /// A file, symlink or special file, which is hard linked.
     Other = 1,
-    /// The same, but it changes with its first name.
+    /// A hard link, whose content changes with its target.
     HardLink = 2,
-    /// It is only listed.
+    /// An entry that exists only in the index, such as a socket.
     Nothing = 3,
 }
 
@@ -76,9 +76,9 @@ impl Index {
         Index { bytes, starts: Vec::new() }
     }
 
-    /// Reads a file that [`Index::bytes`] was written to.
+    /// Parses the output of [`Index::bytes`].
     pub fn parse(bytes: Vec<u8>) -> io::Result<Index> {
-        let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the index of the context is damaged");
+        let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the build context index is corrupt");
         size(&bytes).ok_or_else(damaged)?;
         let (mut starts, mut at) = (Vec::new(), HEADER_LEN);
         while at < bytes.len() {
@@ -97,7 +97,7 @@ impl Index {
         self.starts.len()
     }
 
-    /// Adds a record, and gives its number.
+    /// Appends a record and returns its position.
     pub fn push(&mut self, record: &Record<'_>) -> io::Result<usize> {
         let length = u16::try_from(record.path.len()).map_err(|_| io::ErrorKind::InvalidFilename)?;
         self.starts.push(self.bytes.len());
@@ -129,7 +129,7 @@ impl Index {
         Some(Record { kind, size, stamp: digest(STAMP_OFFSET), digest: digest(DIGEST_OFFSET), path })
     }
 
-    /// Adds to a record what is known only when the file is there.
+    /// Fills in a record's digest and size once the content has arrived.
     pub fn complete(&mut self, number: usize, digest: &Digest, size: u64) {
         if let Some(start) = self.starts.get(number).copied() {
             self.bytes[start + DIGEST_OFFSET..start + DIGEST_OFFSET + 32].copy_from_slice(digest.as_bytes());
@@ -143,7 +143,7 @@ impl Index {
         self.bytes[MAGIC.len()..HEADER_LEN].copy_from_slice(&sum.to_le_bytes());
     }
 
-    /// How many records after this one lie in it.
+    /// Returns the number of descendants of the directory at position `number`.
     pub fn count_below(&self, number: usize) -> usize {
         let Some(dir) = self.get(number) else { return 0 };
         self.starts[number + 1..].partition_point(|start| {
@@ -153,7 +153,7 @@ impl Index {
         })
     }
 
-    /// The numbers of all records in a folder, at any depth. The empty path is the context's own folder.
+    /// Returns the positions of all descendants of `dir`. An empty path denotes the context root.
     pub fn below(&self, dir: &Path) -> Option<Range<usize>> {
         if dir.as_os_str().is_empty() {
             return Some(0..self.len());
@@ -162,7 +162,7 @@ impl Index {
         Some(number + 1..number + 1 + self.count_below(number))
     }
 
-    /// The record with this path.
+    /// Looks up a record by path.
     pub fn find(&self, path: &Path) -> Option<Record<'_>> {
         self.get(self.number_of(path)?)
     }
@@ -183,12 +183,12 @@ impl Index {
     }
 }
 
-/// The length of a record's path.
+/// Returns the length of a record's path.
 fn length(record: &[u8]) -> usize {
     usize::from(u16::from_le_bytes([record[PATH_OFFSET - 2], record[PATH_OFFSET - 1]]))
 }
 
-/// The size of a context's files, by the beginning of its index.
+/// Reads the total size in bytes of a context's files from the index header.
 pub(crate) fn size(head: &[u8]) -> Option<u64> {
     (head.len() >= HEADER_LEN && head.starts_with(MAGIC)).then(|| whole(&head[MAGIC.len()..HEADER_LEN]))
 }
@@ -197,13 +197,14 @@ fn whole(bytes: &[u8]) -> u64 {
     bytes.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
 }
 
-/// How clients sort: what is in a folder comes right after it. So `/` is less than any byte of a name.
+/// Compares paths in transfer order. `/` sorts before all other bytes, so a directory's contents directly
+/// follow it.
 pub(crate) fn order(one: &[u8], other: &[u8]) -> Ordering {
     let rank = |byte: &u8| if *byte == b'/' { 0 } else { *byte };
     one.iter().map(rank).cmp(other.iter().map(rank))
 }
 
-/// The digest of all that a client says of an entry.
+/// Hashes the metadata that a client sent for an entry.
 pub(crate) fn stamp(entry: &Entry) -> Digest {
     let mut text = Vec::with_capacity(96);
     let (kind, numbers, target): (u8, [u64; 2], &[u8]) = match &entry.kind {

@@ -1,4 +1,4 @@
-//! The files of a tree that a `COPY` means: what its sources match, and what `--exclude` and `--parents` leave of that.
+//! Selects the files for a `COPY` by matching its sources and applying `--exclude` and `--parents`.
 
 use super::tree::{Entry, PathEnd, Tree, TreeDir};
 use crate::error::TreeError;
@@ -11,28 +11,30 @@ use std::path::Path;
 
 type Result<T> = std::result::Result<T, TreeError>;
 
-/// Something that a source matches.
+/// A file or directory matched by a source.
 #[derive(Debug)]
 pub struct Match {
-    /// The last part of its path, as the source names it: a link may lead to another name.
+    /// Last component of the source path, before resolving symlinks.
     pub name: OsString,
-    /// What it is. Links are followed.
+    /// The matched object, after resolving symlinks.
     pub what: Object,
 }
 
-/// A folder or something else.
+/// A file system object in a tree.
 #[derive(Debug)]
 pub enum Object {
-    /// A folder.
+    /// A directory.
     Dir(TreeDir),
-    /// Something else, in this folder.
+    /// A non-directory, given as its parent directory and entry.
     File(TreeDir, Entry),
 }
 
-/// All that a selection matches, in order.
+/// Returns all matches of a selection in sorted order.
 ///
 /// # Errors
-/// A source without wildcards must exist, and so must the folder in which wildcards begin.
+///
+/// Fails if a literal source or the base directory of a wildcard does not exist, or if the tree cannot be
+/// read.
 pub fn matches(tree: &Tree, selection: &Selection) -> Result<Vec<Match>> {
     match selection {
         Selection::Path(path) => Ok(vec![found(tree, Path::new(path))?]),
@@ -72,7 +74,7 @@ fn matching(tree: &Tree, wildcard: &Wildcard) -> Result<Vec<Match>> {
     Ok(matches)
 }
 
-/// Looks for matches in a folder whose entries are `depth` parts below the one where the pattern begins.
+/// Collects wildcard matches in `dir`, whose entries are `depth` levels below the pattern's base directory.
 fn look_for(
     tree: &Tree,
     wildcard: &Wildcard,
@@ -84,7 +86,7 @@ fn look_for(
     for entry in dir.list()? {
         let path = format!("{above}{}", entry.name.to_string_lossy());
         if depth < wildcard.depth {
-            // Only links at the end are followed.
+            // Symlinks are followed only in the last component.
             if entry.kind == FileType::Directory {
                 let below = dir.enter(&entry)?;
                 look_for(tree, wildcard, &below, &format!("{path}/"), depth + 1, matches)?;
@@ -102,7 +104,7 @@ fn look_for(
     Ok(())
 }
 
-/// What is taken of a folder that a selection matches.
+/// A filter for the contents of a matched directory.
 #[derive(Debug)]
 pub struct SelectionFilter<'a> {
     include: Option<Include<'a>>,
@@ -112,11 +114,11 @@ pub struct SelectionFilter<'a> {
 #[derive(Debug)]
 struct Include<'a> {
     patterns: &'a Patterns,
-    /// The names that lead to all matches. Other folders need no look.
+    /// Leading literal components of the pattern. Directories outside this prefix are skipped.
     way: Vec<String>,
 }
 
-/// A folder that is sieved.
+/// The filter state for one directory.
 #[derive(Debug, Default)]
 pub struct Scope {
     path: String,
@@ -124,19 +126,19 @@ pub struct Scope {
     excluded: ignore::DirMatch,
 }
 
-/// What happens with something in a folder.
+/// The filter's decision for a directory entry.
 #[derive(Debug)]
 pub enum Verdict {
-    /// It is taken. If it is a folder, its content is sieved too.
+    /// Include the entry. A directory's contents are still filtered.
     Take(Scope),
-    /// It is taken only if something in it is.
+    /// Include the directory only if one of its descendants is included.
     Enter(Scope),
-    /// It is left out with all that is in it.
+    /// Skip the entry and its descendants.
     Leave,
 }
 
 impl<'a> SelectionFilter<'a> {
-    /// The sieve of a `COPY` with these exclusions.
+    /// Creates the filter for a `COPY` source and its `--exclude` patterns.
     pub fn new(selection: &'a Selection, exclude: &'a Patterns) -> SelectionFilter<'a> {
         let Selection::Tree { include, .. } = selection else {
             return SelectionFilter { include: None, exclude };
@@ -146,17 +148,17 @@ impl<'a> SelectionFilter<'a> {
         SelectionFilter { include: Some(Include { patterns: include, way }), exclude }
     }
 
-    /// Lets everything through.
+    /// Creates a filter that includes everything. `none` must be empty.
     pub fn open(none: &'a Patterns) -> SelectionFilter<'a> {
         SelectionFilter { include: None, exclude: none }
     }
 
-    /// Whether nothing is left out.
+    /// Returns whether the filter includes everything.
     pub fn is_open(&self) -> bool {
         self.include.is_none() && self.exclude.is_empty()
     }
 
-    /// Decides about something in a folder.
+    /// Classifies the entry `name` in the directory described by `scope`.
     pub fn classify(&self, scope: &Scope, name: &OsStr, is_dir: bool) -> Verdict {
         if self.is_open() {
             return Verdict::Take(Scope::default());
@@ -180,7 +182,7 @@ impl<'a> SelectionFilter<'a> {
 }
 
 impl Include<'_> {
-    /// Whether matches may be in this folder, which does not match itself.
+    /// Returns whether a non-matching directory could contain matches.
     fn leads_through(&self, path: &str) -> bool {
         path.split('/').zip(&self.way).all(|(name, wanted)| name == wanted)
     }

@@ -1,7 +1,7 @@
-//! Files of the host that were read before, as long as this process lives.
+//! An in-memory cache of host file digests.
 //!
-//! A file is known by its inode and by the time at which that changed last (ctime), which its owner can't choose. A file that has
-//! changed just now is not remembered: it may change again without another time, because the kernel's clock for files ticks slowly.
+//! Entries are keyed by inode and ctime, which users cannot set. Recently changed files are not cached:
+//! kernel timestamps are coarse, so they could change again with the same ctime.
 
 use gantry_model::digest::Digest;
 use parking_lot::{Mutex, MutexGuard};
@@ -11,14 +11,14 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// So many files are remembered. They take some 20 megabytes.
+/// Maximum number of cached digests, about 20 MB.
 const MAX_ENTRIES: usize = 200_000;
-/// A file that has not changed for so many seconds has another time when it changes next.
+/// Age after which a further change is certain to produce a new ctime.
 const MIN_AGE_SECS: i64 = 2;
 
 static DIGESTS: LazyLock<Mutex<HashMap<StatKey, Digest>>> = LazyLock::new(Mutex::default);
 
-/// What tells one state of a file from others.
+/// Identifies one version of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct StatKey {
     device: u64,
@@ -33,12 +33,12 @@ impl StatKey {
         StatKey { device: stat.st_dev, inode: stat.st_ino, size: stat.st_size, changed }
     }
 
-    /// The digest of the file, if it was read before.
+    /// Returns the cached digest, if any.
     pub fn known(&self) -> Option<Digest> {
         known().get(self).copied()
     }
 
-    /// Remembers the digest of the file, which was read after this was made.
+    /// Caches a digest. The file must have been read after this key was created.
     pub fn remember(self, digest: Digest) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs());
         if i64::try_from(now).is_ok_and(|now| now - self.changed.0 < MIN_AGE_SECS) {
@@ -52,8 +52,10 @@ impl StatKey {
     }
 }
 
-/// The states of all files and folders that a walk has met. Two walks with the same trail show that nothing changed between them.
-/// Two equal digests don't, because a file may have changed and changed back.
+/// A hash of the stat data of every entry visited by a walk.
+///
+/// Equal fingerprints show that nothing changed between two walks. Equal content digests do not, because a
+/// file could have been changed and restored.
 #[derive(Debug, Default)]
 pub(super) struct StatFingerprint(Mutex<DefaultHasher>);
 

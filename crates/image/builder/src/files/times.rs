@@ -1,4 +1,4 @@
-//! Times of files that equal builds must have in common.
+//! Timestamp rewriting for reproducible builds.
 
 use crate::error::{Cause, Result};
 use gantry_images::pack::walk;
@@ -7,29 +7,29 @@ use jiff::Timestamp;
 use rustix::fs::FileType;
 use std::path::Path;
 
-/// Which times in the result of a step are replaced.
+/// Which timestamps to rewrite in a step's layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rewrite {
-    /// None: the times tell when the build ran.
+    /// Keep the actual timestamps.
     Nothing,
-    /// Those of folders that the step itself has made, because nobody else gives them a time. They get the same for every
-    /// `SOURCE_DATE_EPOCH`, so that a new one does not make all steps run again.
+    /// Reset the directories created by the step, which have no source timestamp. The value is independent of
+    /// `SOURCE_DATE_EPOCH`, so changing the epoch does not invalidate the cache.
     MadeDirs,
-    /// All that are later than this.
+    /// Clamp all timestamps to this time.
     Later(Timestamp),
 }
 
 impl Rewrite {
-    /// Changes the times in the result of a step that has begun at `begun`.
+    /// Rewrites the timestamps in `upper` for a step that started at `begun`.
     pub fn apply(self, upper: &Path, begun: Timestamp) -> Result<()> {
         let (least, time) = match self {
             Rewrite::Nothing => return Ok(()),
-            // The clock of file systems is a little late.
+            // File system timestamps lag slightly behind the system clock.
             Rewrite::MadeDirs => (begun.as_second() - 1, 0),
             Rewrite::Later(epoch) => (epoch.as_second(), epoch.as_second()),
         };
         let failed = |error: &dyn std::error::Error| {
-            Cause::Client(format!("set the times of files: {}", gantry_model::error::chain(error)))
+            Cause::Client(format!("failed to rewrite file timestamps: {}", gantry_model::error::chain(error)))
         };
         let root = Root::open(upper).map_err(|error| failed(&error))?;
         let time = FileTime { seconds: time, nanoseconds: 0 };

@@ -1,8 +1,8 @@
-//! A tree is a read-only view of files: image layers as overlayfs would merge them, or one plain folder.
+//! Read-only views of a plain directory, or of image layers merged with overlayfs semantics.
 //!
-//! Nothing is mounted. A folder of the tree is open in each layer that has a part of it, and each step of a path goes from one open
-//! folder to the next. Links are read here and not followed by the kernel. So no link and no `..` leads out of the tree, even if
-//! somebody changes it meanwhile.
+//! Nothing is mounted. A directory holds one file descriptor per contributing layer, and paths are resolved
+//! one component at a time. Symlinks are resolved in user space, so neither symlinks nor `..` can escape the
+//! tree, even if it is modified concurrently.
 
 mod dir;
 mod ignored;
@@ -25,32 +25,32 @@ use std::sync::Arc;
 
 type Result<T> = std::result::Result<T, TreeError>;
 
-/// To whom the files of a tree belong.
+/// The kind of storage behind a tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// Layers of images. Nobody changes them. They have the marks of overlayfs.
+    /// Immutable image layers, with overlayfs whiteouts and opaque directories.
     Layers,
-    /// A plain folder that nobody changes: a kept context, a checked out repository.
+    /// An immutable plain directory, such as a cached context or a Git checkout.
     Kept,
-    /// A folder of the host that its owner may change at any time. Its files count as those of root.
+    /// A host directory that may change at any time. Its files are reported as owned by root.
     Foreign,
 }
 
-/// What holds for all folders of a tree.
+/// Settings shared by all directories of a tree.
 #[derive(Debug)]
 struct Rules {
     origin: Origin,
-    /// What is left out.
+    /// Patterns of hidden files.
     ignored: Patterns,
-    /// What is known of the files already.
+    /// Precomputed digests, if available.
     index: Option<Arc<Index>>,
-    /// The files stay as long as this does.
+    /// Prevents the underlying files from being removed.
     guard: Option<TreeGuard>,
-    /// What was looked at, if the tree is watched.
+    /// Fingerprint of the visited entries, if the tree is watched.
     trail: Option<StatFingerprint>,
 }
 
-/// Whatever keeps the files of a tree.
+/// An opaque handle that keeps a tree's files on disk.
 type TreeGuard = Arc<dyn std::fmt::Debug + Send + Sync>;
 
 impl Rules {
@@ -63,30 +63,30 @@ impl Rules {
 #[derive(Debug, Clone)]
 pub struct Tree {
     root: TreeDir,
-    /// Trees with the same identity have the same files, always.
+    /// Identifier of an immutable tree. Equal identities imply equal content.
     identity: Option<Digest>,
 }
 
-/// After this many links a path counts as a loop (MAXSYMLINKS of path_resolution(7)).
+/// Maximum number of symlinks followed per path (`MAXSYMLINKS`; see path_resolution(7)).
 const MAX_SYMLINKS: usize = 40;
 
-/// Where a path ends.
+/// The result of resolving a path in a tree.
 #[derive(Debug)]
 pub struct ResolvedPath {
-    /// The folders on the way, the root first. There is at least that.
+    /// Existing directories along the path, starting with the root. Never empty.
     pub dirs: Vec<TreeDir>,
-    /// What is in the last of them.
+    /// The rest of the path, relative to the last directory.
     pub end: PathEnd,
 }
 
-/// What a path means.
+/// The final part of a resolved path.
 #[derive(Debug)]
 pub enum PathEnd {
-    /// The last folder itself.
+    /// The path names the last directory itself.
     Dir,
-    /// Something else, in the last folder.
+    /// The path names a non-directory in the last directory.
     File(Entry),
-    /// Nothing: these names are missing in the last folder.
+    /// These trailing components do not exist.
     Missing(Vec<OsString>),
 }
 
@@ -95,45 +95,49 @@ impl Tree {
         Tree { root: TreeDir::root(dirs, Arc::new(rules)), identity: None }
     }
 
-    /// No files.
+    /// Returns an empty tree.
     pub fn empty() -> Tree {
         Tree::new(Vec::new(), Rules::new(Origin::Layers))
     }
 
-    /// Merges layers, the topmost first. Without a layer the tree is empty.
+    /// Merges layer directories, given from top to bottom. An empty slice yields an empty tree.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TreeError::Refused`] if a layer directory cannot be opened.
     pub fn of_layers(layers: &[PathBuf]) -> Result<Tree> {
         let dirs = layers.iter().map(|layer| open(layer)).collect::<Result<Vec<_>>>()?;
         Ok(Tree::new(dirs, Rules::new(Origin::Layers)))
     }
 
-    /// A plain folder that nobody changes any more, and what is known of its files.
+    /// Opens an immutable plain directory with an optional index.
     pub(crate) fn of_kept(path: &Path, index: Option<Arc<Index>>, guard: TreeGuard) -> Result<Tree> {
         let rules = Rules { index, guard: Some(guard), ..Rules::new(Origin::Kept) };
         Ok(Tree::new(vec![open(path)?], rules))
     }
 
-    /// An open plain folder that nobody changes any more.
+    /// Creates a tree from an open, immutable plain directory.
     pub(crate) fn of_open(dir: OwnedFd) -> Tree {
         Tree::new(vec![dir], Rules::new(Origin::Kept))
     }
 
-    /// An open folder of the host, without the files that the patterns ignore.
+    /// Creates a tree from an open host directory, hiding the files that match `ignored`.
     pub fn of_host(dir: OwnedFd, ignored: Patterns) -> Tree {
         let rules = Rules { ignored, ..Rules::new(Origin::Foreign) };
         Tree::new(vec![dir], rules)
     }
 
-    /// The same tree with a name that no other files ever have.
+    /// Sets the tree's identity. `name` must never be reused for different content.
     pub(crate) fn identified(self, name: &str) -> Tree {
         Tree { identity: Some(Digest::from_content(name.as_bytes())), ..self }
     }
 
-    /// What tells the tree from others, if nobody ever changes it.
+    /// Returns the tree's identity, which only immutable trees have.
     pub(crate) fn identity(&self) -> Option<Digest> {
         self.identity
     }
 
-    /// The same files without some of them. What was left out before comes back.
+    /// Returns a view that hides the files matching `ignored`, replacing any previous patterns.
     pub fn without(&self, ignored: Patterns) -> Tree {
         let Rules { origin, index, guard, .. } = self.root.rules();
         let rules =
@@ -141,7 +145,8 @@ impl Tree {
         Tree { root: self.root.with_rules(Arc::new(rules)), identity: None }
     }
 
-    /// The same tree. If others can change it, it keeps a trail from now on.
+    /// Returns a view that fingerprints the entries it visits; see [`Tree::trail`]. Immutable trees are
+    /// returned unchanged.
     pub fn watched(&self) -> Tree {
         if self.origin() != Origin::Foreign {
             return self.clone();
@@ -151,32 +156,46 @@ impl Tree {
         Tree { root: self.root.with_rules(Arc::new(rules)), identity: None }
     }
 
-    /// A sum of the inodes and change times of all that was looked at in a watched tree.
+    /// Returns a hash of the inodes and ctimes visited so far, or `None` if the tree is not watched.
     pub fn trail(&self) -> Option<u64> {
         self.root.rules().trail.as_ref().map(StatFingerprint::sum)
     }
 
-    /// To whom the files belong.
+    /// Returns the kind of storage behind the tree.
     pub fn origin(&self) -> Origin {
         self.root.origin()
     }
 
-    /// Its root.
+    /// Returns the root directory.
     pub fn root(&self) -> &TreeDir {
         &self.root
     }
 
-    /// Finds what a path means. All links on the way are followed within the tree, also the last one.
+    /// Resolves a path, following symlinks within the tree in every component, including the last.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an intermediate component is not a directory, the symlink or depth limit is exceeded, or a
+    /// system call fails. A missing path is not an error.
     pub fn find(&self, path: impl AsRef<Path>) -> Result<ResolvedPath> {
         self.root.find(path)
     }
 
-    /// Whether a path leads to a folder.
+    /// Returns whether `path` resolves to a directory.
+    ///
+    /// # Errors
+    ///
+    /// Fails under the same conditions as [`Tree::find`].
     pub fn has_dir(&self, path: &str) -> Result<bool> {
         Ok(matches!(self.find(path)?.end, PathEnd::Dir))
     }
 
-    /// Opens a regular file of the tree.
+    /// Opens a regular file for reading.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TreeError::NotFound`] if `path` is missing or is not a regular file. Also fails if it cannot
+    /// be resolved or opened.
     pub fn open(&self, path: &str) -> Result<File> {
         let place = self.find(path)?;
         match &place.end {
@@ -185,7 +204,11 @@ impl Tree {
         }
     }
 
-    /// Reads a text file of the tree, up to `limit` bytes; none if there is no such file.
+    /// Reads up to `limit` bytes of a file. Returns `None` if `path` is missing or is a directory.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `path` is a special file, exceeds the symlink or depth limit, or cannot be read.
     pub fn read(&self, path: &str, limit: u64) -> Result<Option<Vec<u8>>> {
         use std::io::Read;
         let place = match self.find(path) {
@@ -202,14 +225,18 @@ impl Tree {
 }
 
 impl ResolvedPath {
-    /// The last folder on the way.
+    /// Returns the deepest existing directory along the path.
     pub fn dir(&self) -> &TreeDir {
         &self.dirs[self.dirs.len() - 1]
     }
 }
 
 impl TreeDir {
-    /// As [`Tree::find`], with this folder as the root.
+    /// Resolves a path with this directory as the root.
+    ///
+    /// # Errors
+    ///
+    /// Fails under the same conditions as [`Tree::find`].
     pub fn find(&self, path: impl AsRef<Path>) -> Result<ResolvedPath> {
         let path = path.as_ref();
         let mut ahead = PendingComponents::default();
@@ -254,12 +281,12 @@ impl TreeDir {
     }
 }
 
-/// The names of a path that are still to be looked up.
+/// A stack of path components awaiting resolution.
 #[derive(Default)]
 struct PendingComponents(Vec<OsString>);
 
 impl PendingComponents {
-    /// Puts the names of a path before the others.
+    /// Prepends the components of `path`.
     fn push(&mut self, path: &OsStr) {
         let names = path.as_bytes().split(|byte| *byte == b'/').filter(|name| !matches!(*name, b"" | b"."));
         self.0.extend(names.rev().map(|name| OsStr::from_bytes(name).to_owned()));

@@ -1,11 +1,13 @@
-//! `RUN --device`: devices by their names in the Container Device Interface.
+//! Resolves `RUN --device` against Container Device Interface (CDI) names.
 
 use crate::error::{Cause, Result};
 use gantry_dockerfile::Device;
 use gantry_model::container::DeviceRequest;
 
-/// Requests for the devices that a command names. `there` has the whole names of the node's devices. Each of `allowed` is what
-/// follows `--allow device`: nothing for all, `=NAME`, or `=NAME,alias=ALIAS`.
+/// Resolves and authorizes the devices that a command requests.
+///
+/// `there` lists the node's fully qualified device names. `allowed` holds the suffix of each
+/// `--allow device`: empty for all devices, `=NAME`, or `=NAME,alias=ALIAS`.
 pub(super) fn requests(
     wanted: &[Device],
     allowed: &[String],
@@ -36,7 +38,8 @@ pub(super) fn requests(
     Ok(requests)
 }
 
-/// The devices that a name means: `KIND=NAME` is one, `KIND=*` all of a kind, and `KIND` the first of it.
+/// Returns the matching devices: `KIND=NAME` selects one device, `KIND=*` all of that kind, and `KIND` the
+/// first.
 fn matching<'a>(name: &str, there: &'a [String]) -> Vec<&'a String> {
     let (kind, which) = name.split_once('=').unwrap_or((name, ""));
     let of_kind = there.iter().filter(|whole| whole.split_once('=').is_some_and(|(its, _)| its == kind));

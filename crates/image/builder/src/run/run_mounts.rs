@@ -1,4 +1,4 @@
-//! What a `RUN` sees beside its layers: files of other sources, caches, secrets, an agent.
+//! Sets up `RUN --mount`: bind, cache, tmpfs, secret and SSH mounts.
 
 use crate::bind_sources::BindSource;
 use crate::build_state::{BuildState, Trees};
@@ -13,10 +13,10 @@ use std::os::unix::fs::chown;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Where an SSH agent is found unless the mount says otherwise.
+/// Path prefix of the SSH agent socket if the mount has no target.
 const DEFAULT_AGENT_SOCKET: &str = "/run/buildkit/ssh_agent";
 
-/// What a process sees beside its layers. Dropping this takes the mounts away.
+/// The mounts, injected files and environment variables of a `RUN` step. Dropping it releases the mounts.
 #[derive(Default)]
 pub(crate) struct RunMounts {
     pub mounts: Vec<ContainerMount>,
@@ -24,11 +24,11 @@ pub(crate) struct RunMounts {
     pub env: Vec<String>,
     agents: Vec<Relay>,
     bind_sources: Vec<BindSource>,
-    /// Caches by what identifies them in this command.
+    /// Acquired cache mounts, keyed by identity so that a command can mount one more than once.
     caches: Vec<(String, cache_mounts::Guard)>,
 }
 
-/// What the files that a command can see say for its key. Of a cache, only those count that it begins with.
+/// Returns the mounts' contribution to the cache key. For cache mounts, only the seed content is included.
 pub(crate) fn digest_of_mounts(run: &Run, trees: &Trees) -> Result<String> {
     let mut text = String::new();
     for mount in &run.mounts {
@@ -42,12 +42,12 @@ pub(crate) fn digest_of_mounts(run: &Run, trees: &Trees) -> Result<String> {
 }
 
 impl RunMounts {
-    /// Gets everything that a command wants.
+    /// Acquires all mounts of a command.
     pub async fn prepare(work: &BuildState, run: &Run, trees: &Trees) -> Result<RunMounts> {
         let mut around = RunMounts::default();
         let mut mounts: Vec<&Mount> = run.mounts.iter().collect();
-        // Commands that take caches in different orders could wait for each other for ever.
-        // The host's files are copied after all waiting, because they may change.
+        // Acquire caches in a fixed order to avoid deadlocks. Bind mounts come last, because host files may
+        // change while the step waits for a cache.
         mounts.sort_by_key(|mount| match &mount.kind {
             MountKind::Cache { id, .. } => (false, Some((id, cache_mounts::owner_and_mode(&mount.access)))),
             other => (matches!(other, MountKind::Bind { .. }), None),
@@ -62,7 +62,7 @@ impl RunMounts {
         Ok(around)
     }
 
-    /// The paths at which the process sees something that is not in its layers.
+    /// Returns the container paths of all mounts and injected files.
     pub fn mount_points(&self) -> Vec<String> {
         let mounts = self.mounts.iter().map(|mount| &mount.destination);
         mounts.chain(self.files.iter().map(|file| &file.path)).cloned().collect()
@@ -115,7 +115,7 @@ impl RunMounts {
                 let Some(socket) = work.inputs.agent(id).await? else {
                     return if *required { Err(missing("ssh", id)) } else { Ok(()) };
                 };
-                // The mount says who owns its socket. That of the client must stay as it is.
+                // Use a second socket so that the mount's owner and mode do not affect the client's socket.
                 let relay = Relay::to(&work.builder.inner.config.dir.join(crate::AGENTS_DIR), socket)?;
                 self.agent(&mount.target, relay, &mount.access)?;
             }

@@ -6,7 +6,7 @@ use crate::step::{self, Key, StepBase, selected};
 use gantry_dockerfile::{Operation, Source, StageId};
 use gantry_model::digest::Digest;
 
-/// The stages from which an operation reads files.
+/// Returns the stages from which an operation reads files.
 pub(super) fn stages_read(operation: &Operation) -> impl Iterator<Item = StageId> {
     step::sources(operation).filter_map(|source| match source {
         Source::Stage(id) => Some(*id),
@@ -14,7 +14,9 @@ pub(super) fn stages_read(operation: &Operation) -> impl Iterator<Item = StageId
     })
 }
 
-/// The key under which a cache tells what an operation has read. None unless it reads stages with a definition, and nothing else.
+/// Returns the key under which a cache stores the digest of an operation's input files.
+///
+/// Returns `None` unless the operation reads only from stages whose definitions are known.
 pub(super) fn read_key(
     work: &BuildState,
     operation: &Operation,
@@ -27,13 +29,13 @@ pub(super) fn read_key(
         _ => None,
     });
     let texts: Vec<String> = texts.collect::<Option<_>>()?;
-    // The builds of two platforms may have two runs of one stage, and they share a cache.
+    // Builds for different platforms share a cache, but may each have run the same stage separately.
     let platform = &work.request.options.target_platform;
     Some(Digest::from_content(format!("{platform}\n{}\n{}", selected(operation), texts.join(" ")).as_bytes()))
 }
 
 impl Definition {
-    /// The same with one more step, which has this [`read_key`].
+    /// Extends the definition by a step whose [`read_key`] is `read`.
     pub(super) fn then_reading(
         self,
         work: &BuildState,

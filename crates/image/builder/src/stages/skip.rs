@@ -1,8 +1,9 @@
-//! A cache outside this node saves stages whose layers it lacks.
+//! Skips stages with the help of a remote cache that does not contain their layers.
 //!
-//! The key of `COPY --from=build` has the digest of the copied files, and those exist only after the stage `build` has run. But a
-//! cache usually has only the layers of the image. So it also tells that digest, for the definition of the stage that gave it. Before
-//! anything runs, a walk through the steps finds out for which of them that is enough.
+//! The cache key of `COPY --from=build` includes the digest of the copied files, which normally requires
+//! running `build`. Most caches hold only the final image's layers, so they also record that digest, keyed by
+//! the definition of the source stage. A dry run before the build determines which steps can be resolved this
+//! way.
 
 use super::reads::{read_key, stages_read};
 use super::{PreparedBuild, all_files, working};
@@ -19,32 +20,32 @@ use gantry_model::digest::Digest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// So many steps of one build can do without their stages. The time to choose them grows with the square.
+/// Maximum number of steps per build whose source stages can be skipped. Selecting them takes quadratic time.
 const MAX_SKIPPING_STEPS: usize = 128;
 
-/// A step, by its stage and its place among the steps that make a layer.
+/// A stage and an index into its layer-producing steps.
 type StepId = (StageId, usize);
 
-/// What a cache saves of one build.
+/// The work that remote caches allow a build to skip.
 #[derive(Debug, Default)]
 pub(super) struct SkipPlan {
-    /// These do not run.
+    /// Stages that do not run.
     pub stages: BTreeSet<StageId>,
-    /// The steps that would read them.
+    /// Steps that read from skipped stages, with their cached input digests.
     pub steps: BTreeMap<StepId, StageRead>,
 }
 
-/// What a step has read from stages.
+/// The recorded input that a step read from other stages.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct StageRead {
-    /// Its [`read_key`].
+    /// The step's [`read_key`].
     pub key: Digest,
-    /// The digest of the files.
+    /// Digest of the input files.
     pub files: Digest,
 }
 
 impl SkipPlan {
-    /// Finds out what the caches of a build save.
+    /// Determines which stages the build's remote caches make unnecessary.
     pub async fn for_build(build: &PreparedBuild) -> SkipPlan {
         let (work, request) = (&*build.work, &build.work.request);
         if request.cache_from.is_empty() || request.exports_all_stages || request.no_cache == NoCache::All {
@@ -68,8 +69,9 @@ impl SkipPlan {
         SkipPlan::without_a_mix(&build.stages, &in_image, walk.recalled)
     }
 
-    /// An image must not have files of two runs of a stage, because they may not fit together. So if a stage has to run for one step,
-    /// no step takes what came of it from the cache.
+    /// Builds a plan that never mixes files from two runs of one stage, since they may be inconsistent.
+    ///
+    /// If any step forces a stage to run, no other step uses that stage's cached output.
     fn without_a_mix(
         stages: &[Arc<EvaluatedStage>],
         in_image: &BTreeSet<StageId>,
@@ -80,7 +82,7 @@ impl SkipPlan {
             let steps: BTreeMap<StepId, StageRead> = recalled.iter().copied().collect();
             let (mut saved, mut needed) = (BTreeSet::new(), BTreeSet::new());
             let mut is_mixed = false;
-            // Each stage comes before those that it needs.
+            // Visit dependents before their dependencies.
             for stage in stages.iter().rev() {
                 let is_saved = saved.contains(&stage.stage) && !in_image.contains(&stage.stage);
                 let runs = !is_saved || needed.contains(&stage.stage);
@@ -111,7 +113,7 @@ fn base(stage: &EvaluatedStage) -> Option<StageId> {
     }
 }
 
-/// The target, the stage that it begins with, and so on: their layers are those of the image.
+/// Returns the target and its chain of base stages, whose layers make up the image.
 fn in_image(stages: &[Arc<EvaluatedStage>], target: StageId) -> BTreeSet<StageId> {
     let mut found = BTreeSet::from([target]);
     for stage in stages.iter().rev() {
@@ -124,13 +126,13 @@ fn numbered(stage: &Arc<EvaluatedStage>) -> impl Iterator<Item = (StepId, &Step)
     working(stage).enumerate().map(|(at, step)| ((stage.stage, at), step))
 }
 
-/// What is known of a stage that has not run.
+/// The predicted result of a stage that has not run.
 #[derive(Clone)]
 struct PredictedStage {
     definition: Definition,
-    /// None: a step would have to run.
+    /// Resulting layers, or `None` after a cache miss.
     layers: Option<Vec<LayerRef>>,
-    /// Whether this node has the layers.
+    /// Whether the layers are available locally.
     is_here: bool,
 }
 
@@ -144,29 +146,31 @@ impl PredictedStage {
     }
 }
 
-/// A walk through the steps that runs none and fetches no result. It ends at an error: the stage then runs, and the right step
-/// tells the error.
+/// A dry run that neither executes steps nor downloads their results.
+///
+/// It stops at the first error. The stage then runs normally, so the error is reported by the step that
+/// causes it.
 struct Walk<'a> {
     work: &'a BuildState,
     entry: StepProgress,
     in_image: &'a BTreeSet<StageId>,
-    /// The last step of the image that reads a stage.
+    /// The image's last step that reads from another stage.
     last: StepId,
     foreseen: BTreeMap<StageId, PredictedStage>,
-    /// The stages whose results this node has. They count before what a cache tells.
+    /// Stages whose results are available locally. These take precedence over remote caches.
     here: EarlierStages,
-    /// The steps of the image that are found by what a cache tells, in their order.
+    /// The image's steps that were resolved through cached input digests, in order.
     recalled: Vec<(StepId, StageRead)>,
 }
 
 impl Walk<'_> {
-    /// Whether nothing more can be saved if a step of this stage has to run.
+    /// Returns whether a cache miss in this stage rules out skipping anything further.
     async fn ends_at(&self, stage: &EvaluatedStage) -> bool {
         self.in_image.contains(&stage.stage)
             || self.work.caches().await.iter().all(|cache| cache.reads().is_empty())
     }
 
-    /// False: the stage has no definition, or the walk ends in it.
+    /// Predicts a stage's result. Returns `false` if it has no definition or the walk ends in it.
     async fn through(&mut self, stage: &Arc<EvaluatedStage>) -> Result<bool> {
         if self.work.request.no_cache.has(self.work.name(stage.stage)) {
             return Ok(false);
@@ -199,7 +203,8 @@ impl Walk<'_> {
         Ok(true)
     }
 
-    /// What is known after one more step, and what a cache has told of its files. None: the step has no definition.
+    /// Predicts the state after `step`, along with any cached input digest used. Returns `None` if the step
+    /// has no definition.
     async fn step(
         &self,
         stage: &EvaluatedStage,
@@ -238,7 +243,7 @@ impl Walk<'_> {
         })
     }
 
-    /// The result of a step on this node or, for the image, in a cache.
+    /// Looks up a step's result locally and, for layers of the final image, in the remote caches.
     async fn find(&self, below: StepBase<'_>, key: &Key, definition: Definition) -> Option<PredictedStage> {
         if let Some(record) = self.work.builder.inner.images.step(&key.digest) {
             return Some(PredictedStage { definition, layers: Some(record.layers), is_here: true });

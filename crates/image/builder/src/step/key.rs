@@ -1,4 +1,4 @@
-//! A step's key is the digest of everything that decides its result. The results of earlier builds are found by it.
+//! Cache keys: digests of all inputs that determine a step's result.
 
 use super::{StepBase, sources};
 use crate::Builder;
@@ -16,18 +16,18 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Changes whenever the same step gives another result than before.
+/// Cache key version. Increment it whenever a builder change alters the output of an existing step.
 const VERSION: u32 = 4;
-/// So many digests are remembered. They are a few megabytes.
+/// Maximum number of memoized digests, which occupy a few megabytes.
 const MAX_CACHED_DIGESTS: usize = 20_000;
 
-/// Digests of files that were read before. To read a large result of a stage again would take longer than all else in a build
-/// whose steps are all known.
+/// Memoized digests of immutable trees. Rehashing a large stage would otherwise dominate a fully cached
+/// build.
 #[derive(Debug, Default)]
 pub(crate) struct DigestCache(Mutex<HashMap<Digest, String>>);
 
 impl DigestCache {
-    /// The digest of what a text and trees decide. It is computed unless it is known.
+    /// Returns the memoized digest for the selection `text` in `trees`, computing it on a miss.
     fn get_or_compute(
         &self,
         text: &str,
@@ -36,7 +36,7 @@ impl DigestCache {
     ) -> Result<String> {
         let identities: Option<Vec<String>> =
             trees.iter().map(|(source, tree)| Some(format!("{source:?} {}", tree.identity()?))).collect();
-        // Somebody may change a folder of the host at any time.
+        // Host directories can change at any time, so their digests are not memoized.
         let Some(identities) = identities else { return compute() };
         let key = Digest::from_content(format!("{text}\n{}", identities.join("\n")).as_bytes());
         let known = || self.0.lock();
@@ -53,7 +53,7 @@ impl DigestCache {
     }
 }
 
-/// The key of a step.
+/// A step's cache key.
 pub(crate) struct Key {
     pub digest: Digest,
     /// The digest of the step alone, without the layers below it.
@@ -61,23 +61,23 @@ pub(crate) struct Key {
     files: FilesSnapshot,
 }
 
-/// One look at the files that a step reads.
+/// The digest and stat fingerprints of a step's input files at one point in time.
 struct FilesSnapshot {
     digest: Digest,
     trails: Vec<u64>,
 }
 
-/// What happened to the files of a step after its key was made.
+/// How a step's input files have changed since its key was computed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FileChange {
     Nothing,
-    /// They are as before, but may have been otherwise meanwhile.
+    /// The content is the same, but may have been different in between.
     Touched,
     Changed,
 }
 
 impl Key {
-    /// Reads the files of a step for its key.
+    /// Computes a step's key by hashing its input files.
     pub(super) async fn compute(
         work: &BuildState,
         below: StepBase<'_>,
@@ -88,12 +88,12 @@ impl Key {
         Ok(Key::new(work, below, operation, read(&work.builder, operation, trees).await?, fetched))
     }
 
-    /// The key of a step that reads only stages, by the digest of their files.
+    /// Computes the key of a step that reads only from stages, given the digest of its input files.
     pub fn with_files(work: &BuildState, below: StepBase<'_>, operation: &Operation, digest: Digest) -> Key {
         Key::new(work, below, operation, FilesSnapshot { digest, trails: Vec::new() }, &[])
     }
 
-    /// The digest of the files that the step reads.
+    /// Returns the digest of the step's input files.
     pub fn files(&self) -> Digest {
         self.files.digest
     }
@@ -125,7 +125,7 @@ impl Key {
         Key { digest: work.tenant().mask_key(digest), own, files }
     }
 
-    /// Looks at the files again. Only folders of the host can change.
+    /// Rescans the input files for changes. Only host directories can change.
     pub(super) async fn since(&self, work: &BuildState, operation: &Operation, trees: &Trees) -> FileChange {
         if trees.values().all(|tree| tree.origin() != Origin::Foreign) {
             return FileChange::Nothing;
@@ -134,12 +134,15 @@ impl Key {
             Ok(now) if now.digest != self.files.digest => FileChange::Changed,
             Ok(now) if now.trails != self.files.trails => FileChange::Touched,
             Ok(_) => FileChange::Nothing,
-            // What was there and has gone has changed, too.
+            // A source that has disappeared also counts as a change.
             Err(_) => FileChange::Changed,
         }
     }
 
-    /// The key under which the result is kept. If nobody can say to which files it belongs, nobody may find it, nor what is made of it.
+    /// Returns the key under which to store the result.
+    ///
+    /// If the inputs may have changed during the step, the key is made unique so that the result and its
+    /// dependents are never reused.
     pub(super) fn after(self, since: FileChange) -> Key {
         if since == FileChange::Nothing {
             return self;
@@ -149,7 +152,7 @@ impl Key {
     }
 }
 
-/// Looks at all files that an operation reads.
+/// Hashes all files that an operation reads.
 async fn read(builder: &Builder, operation: &Operation, trees: &Trees) -> Result<FilesSnapshot> {
     let trees: Trees =
         trees.iter().map(|(source, tree)| (source.clone(), Arc::new(tree.watched()))).collect();
@@ -169,10 +172,10 @@ async fn read(builder: &Builder, operation: &Operation, trees: &Trees) -> Result
         let trails = trees.values().filter_map(|tree| tree.trail()).collect();
         Ok(FilesSnapshot { digest: Digest::from_content(digests.as_bytes()), trails })
     };
-    blocking("comparing files with earlier builds", read).await
+    blocking("hashing source files", read).await
 }
 
-/// Which files an operation reads of each of its sources. The sources themselves are not named.
+/// Describes which files an operation selects from each source, without naming the sources.
 pub(crate) fn selected(operation: &Operation) -> String {
     match operation {
         Operation::Copy(copy) => {
@@ -193,8 +196,8 @@ pub(crate) fn selected(operation: &Operation) -> String {
     }
 }
 
-/// What decides how a command runs besides the Dockerfile. The addresses of further hosts do not, as in BuildKit: they change with
-/// the machine.
+/// Returns the run options' contribution to the cache key. As in BuildKit, `--add-host` addresses are
+/// excluded because they vary between machines.
 fn run_options_key(with: &RunOptions) -> String {
     let hosts: Vec<&str> = with.hosts.iter().map(|(name, _)| name.as_str()).collect();
     format!("{hosts:?} {:?} {} {:?} {:?}", with.hostname, with.network, with.shm_size, with.resources.ulimits)

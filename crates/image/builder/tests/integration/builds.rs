@@ -1,4 +1,4 @@
-//! Dockerfiles carried out on a real engine. All these tests need root.
+//! Tests that build Dockerfiles on a real engine. They require root.
 
 use crate::harness::engine::{until, within};
 use crate::harness::{TestNode, on_lab, open_builder};
@@ -27,7 +27,7 @@ fn a_first_image_has_what_its_steps_made() {
         let again = lab.build(&client, dockerfile).await;
         assert_eq!(again.built().layers, first.built().layers);
         assert_eq!(again.ran(), Vec::<String>::new());
-        // The same beginning counts in any Dockerfile.
+        // Dockerfiles with a common prefix share cache entries.
         let other = lab.build(&client, &dockerfile.replace("told", "other")).await;
         assert_eq!(other.ran(), ["RUN cat greeting >copy; echo other"]);
         fs::write(client.dir.join("greeting"), "bye\n").unwrap();
@@ -39,7 +39,7 @@ fn a_first_image_has_what_its_steps_made() {
 #[test]
 fn stages_run_side_by_side() {
     on_lab(|lab| async move {
-        // The stage that begins first can end only if the other begins meanwhile.
+        // Each stage waits for the other, so the build succeeds only if they run concurrently.
         let stage = |own: &str, other: &str| {
             format!(
                 "FROM BASE AS {own}\nRUN --mount=type=cache,target=/met touch /met/{own}; n=0; \
@@ -69,7 +69,7 @@ fn later_stages_need_only_the_files_of_earlier_ones() {
         let first = lab.build(&client, &dockerfile("a")).await;
         assert_eq!(lab.read(first.built(), "/sum").as_deref(), Some("1\n2\n"));
         assert!(!lab.has(first.built(), "/unused"));
-        // The first stage runs again, with the same file as its result.
+        // The first stage reruns but produces the same file.
         let second = lab.build(&client, &dockerfile("b")).await;
         assert_eq!(second.ran(), ["RUN echo b >/unused; echo 1 >/out"]);
         let mut fresh = client.clone();
@@ -101,7 +101,7 @@ fn a_run_sees_what_it_mounts_and_the_image_keeps_nothing_of_it() {
             assert!(!lab.has(built, path), "{path}");
         }
         assert!(lab.has(built, "/made/by") && lab.has(built, "/made/y"));
-        // A cache is there for other builds, too, until it is removed.
+        // A cache mount is shared with other builds until it is pruned.
         let again = "FROM BASE\nRUN --mount=type=cache,target=/k,id=c cat /k/log\n";
         assert_eq!(lab.build(&client, again).await.output(), "kept\n");
         assert!(!lab.builder.prune(PruneRequest::default()).await.unwrap().is_empty());
@@ -126,7 +126,7 @@ fn a_secret_is_seen_by_its_command_only() {
         assert_eq!(first.output(), "440\n");
         let found = find(lab.node.path(), b"hunter-two");
         assert_eq!(found, Vec::<String>::new());
-        // Another value is no reason to run again.
+        // Changing a secret's value does not invalidate the cache.
         client.secrets.insert("key".to_owned(), b"other".to_vec());
         assert!(lab.build(&client, dockerfile).await.ran().is_empty());
         let missing = "FROM BASE\nRUN --mount=type=secret,id=none,required=true true\n";
@@ -134,7 +134,7 @@ fn a_secret_is_seen_by_its_command_only() {
     });
 }
 
-/// The files that have these bytes.
+/// Returns the files under `dir` that contain `bytes`.
 fn find(dir: &Path, bytes: &[u8]) -> Vec<String> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).unwrap().flatten() {
@@ -199,7 +199,7 @@ fn a_dropped_build_ends_its_processes_and_leaves_nothing() {
         build.abort();
         assert!(within(build).await.unwrap_err().is_cancelled());
         until("all to go", || lab.leftovers().is_empty() && cgroups(&lab) == 0).await;
-        // Nothing holds what it has used.
+        // The locked cache mount must have been released.
         assert_eq!(
             lab.build(&client, "FROM BASE\nRUN --mount=type=cache,target=/k,sharing=locked echo free\n")
                 .await

@@ -1,4 +1,4 @@
-//! What makes a step run again, and what does not. The rules are those of BuildKit. These tests need root.
+//! Tests that cache invalidation follows BuildKit's rules. They require root.
 
 use crate::harness::{Client, TestNode, on_lab};
 use gantry_builder::ProgressWriter;
@@ -126,7 +126,8 @@ fn a_result_belongs_to_the_files_that_its_command_saw() {
         client.ignored = Some(Patterns::default());
         let file = client.dir.join("f");
         fs::write(&file, "a").unwrap();
-        // The file changes while one build runs the command and the other waits for it. If that runs it too, the file changes back.
+        // Change the file while one build runs the command and the other waits. Restore it if the second
+        // build also runs the command.
         let text = "FROM BASE\nRUN --mount=target=/m cat /m/f >/seen; sleep 1; cat /seen; sleep 1\n";
         let changed = file.clone();
         let progress = ProgressWriter::new(move |event| {

@@ -1,4 +1,4 @@
-//! Contexts that clients send. These tests need root, because the files get owners.
+//! Tests of context transfer. They require root to set file owners.
 
 use crate::harness;
 use gantry_builder::files::contexts::{Context, Contexts};
@@ -33,7 +33,7 @@ impl Sender {
         fs::hard_link(sent.join("a/1"), sent.join("b/one")).unwrap();
         symlink("/etc", sent.join("link")).unwrap();
         for name in ["a/1", "a/deep/2", "a.x", "b/3", "z"] {
-            // Files that have just been written are sent again.
+            // Backdate the file, because recently modified files are always resent.
             let long_ago = SystemTime::now() - Duration::from_secs(3600);
             File::open(sent.join(name)).unwrap().set_modified(long_ago).unwrap();
         }
@@ -45,7 +45,7 @@ impl Sender {
         self.dir.path().join("sent").join(name)
     }
 
-    /// Sends the folder. Gives the names of the files that had to be sent whole.
+    /// Sends the directory and returns the context and the names of the transferred files.
     fn send(&self) -> (Arc<Context>, Vec<String>) {
         let mut incoming = self.contexts.receive("../../a hostile key\0");
         let wanted = harness::send(&self.file(""), &mut incoming).unwrap();
@@ -53,7 +53,7 @@ impl Sender {
         (incoming.done().unwrap(), wanted)
     }
 
-    /// The digest of what was sent, by the files themselves.
+    /// Computes the digest directly from the client's files.
     fn digest(&self) -> gantry_model::digest::Digest {
         let dir = File::open(self.file("")).unwrap();
         of_path(&Tree::of_host(dir.into(), Patterns::default()), "/").unwrap()
@@ -65,10 +65,10 @@ impl Sender {
     }
 }
 
-/// The digest of a context, which is the same by its index and by the names on the disk.
+/// Returns a context's digest, asserting that the index and a directory walk agree.
 fn digest(context: &Context) -> gantry_model::digest::Digest {
     let by_index = of_path(&context.tree(), "/").unwrap();
-    // Only a tree without patterns is read from its index.
+    // An ignore pattern forces a directory walk instead of the index fast path.
     let listed = context.without(Patterns::new(["absent"]).unwrap());
     assert_eq!(of_path(&listed.tree(), "/").unwrap(), by_index);
     by_index
@@ -126,7 +126,7 @@ fn unchanged_directories_move_over_when_nobody_uses_the_older_context() {
     send();
     assert_eq!(used.read("a/deep/2", 100).unwrap().unwrap(), b"a/deep/2", "a tree alone is a use, too");
     drop(used);
-    // The folder looks as before, and has as many files.
+    // Rename a file while preserving the directory's mtime and entry count.
     let time = sender.file("a/deep").metadata().unwrap().modified().unwrap();
     fs::rename(sender.file("a/deep/2"), sender.file("a/deep/3")).unwrap();
     File::open(sender.file("a/deep")).unwrap().set_modified(time).unwrap();
@@ -276,7 +276,7 @@ fn a_change_that_is_taken_back_leaves_a_trail() {
     };
     let (changed, other) = (look("/a"), look("/z"));
     assert_eq!(look("/a"), changed);
-    // The old file still exists, so the new one has another inode.
+    // Copying while the old file exists guarantees a new inode.
     fs::copy(sender.file("a/deep/2"), sender.file("copy")).unwrap();
     fs::rename(sender.file("copy"), sender.file("a/deep/2")).unwrap();
     let now = look("/a");
@@ -287,7 +287,8 @@ fn a_change_that_is_taken_back_leaves_a_trail() {
 #[test]
 fn an_access_list_counts() {
     let sender = Sender::new();
-    // acl(5) in the kernel's form: owner, one user, group, mask, others. The mode is 664 with each user.
+    // An acl(5) in the kernel's encoding: owner, one named user, group, mask, others. The mode is 664 for any
+    // user.
     let allow = |user: u32| {
         let entry = |(tag, rights, id): (u16, u16, u32)| {
             [&tag.to_le_bytes()[..], &rights.to_le_bytes(), &id.to_le_bytes()].concat()
@@ -311,5 +312,5 @@ fn directories_in_directories_have_a_limit() {
     let sender = Sender::new();
     fs::create_dir_all(sender.file(&"d/".repeat(300))).unwrap();
     let refusal = of_path(&sender.send().0.tree(), "/").unwrap_err().to_string();
-    assert!(refusal.ends_with("too many folders in each other"), "{refusal}");
+    assert!(refusal.ends_with("too many nested directories"), "{refusal}");
 }

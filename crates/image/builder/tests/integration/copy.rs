@@ -1,7 +1,8 @@
-//! What `COPY` and `ADD` leave in an image, without an engine. The results are those of BuildKit. These tests need root.
+//! Tests that `COPY` and `ADD` produce the same files as BuildKit. They require root but no engine.
 //!
-//! Files are written as text, a line for each: `path/ mode` is a folder, `path mode =content` a file, `path -> target` a link,
-//! `path !` the mark of a removed file. A mode of 755 for folders and 644 for files is left out, and so is the owner 0:0.
+//! Trees are described with one line per entry: `path/ mode` is a directory, `path mode =content` a file,
+//! `path -> target` a symlink, and `path !` a whiteout. The default modes (755 for directories, 644 for
+//! files) and the owner 0:0 are omitted.
 
 use gantry_builder::files::copy::{Input, Layer, copy, make_dir};
 use gantry_builder::files::digest;
@@ -17,7 +18,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, chown, symlink
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Writes files that are given as text.
+/// Creates files from a tree description.
 fn write(dir: &Path, files: &str) {
     fs::create_dir_all(dir).unwrap();
     for line in files.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -50,7 +51,7 @@ fn write(dir: &Path, files: &str) {
     }
 }
 
-/// Reads files into the same form.
+/// Returns the tree description of `dir`.
 fn read(dir: &Path) -> String {
     let (mut lines, mut ahead, mut names) = (Vec::new(), vec![PathBuf::new()], HashMap::new());
     while let Some(path) = ahead.pop() {
@@ -102,7 +103,7 @@ struct Image {
 }
 
 impl Image {
-    /// An image with these layers, the lowest first.
+    /// Creates an image from layer descriptions, given from bottom to top.
     fn from_layers(layers: &[&str]) -> Image {
         let mut image = Image { dir: tempfile::tempdir().unwrap(), layers: Vec::new() };
         layers.iter().for_each(|files| write(&image.add(), files));
@@ -131,7 +132,7 @@ impl Image {
         Arc::new(Tree::of_host(dir.into(), Patterns::default()))
     }
 
-    /// Carries out instructions that need no process.
+    /// Executes instructions that need no container.
     fn build(&mut self, instructions: &str) -> Result<(), String> {
         for operation in operations(instructions) {
             let upper = self.add();
@@ -150,7 +151,7 @@ impl Image {
         Ok(())
     }
 
-    /// The files as the kernel joins the layers.
+    /// Returns the tree description of the layers as merged by overlayfs.
     fn files(&self) -> String {
         let mut layers = self.layers.clone();
         layers.push(self.dir.path().join("empty"));
@@ -159,7 +160,7 @@ impl Image {
         read(Path::new(&format!("/proc/self/fd/{}/", mount.as_fd().as_raw_fd())))
     }
 
-    /// Builds, and gives the files.
+    /// Executes the instructions and returns the resulting tree description.
     fn made(mut self, instructions: &str) -> String {
         self.build(instructions).unwrap();
         self.files()
@@ -318,7 +319,7 @@ fn many_files_become_links_in_one_layer_only() {
 #[test]
 fn many_files_of_the_host_are_copied_with_their_directories_times() {
     let files: String = (0..600).map(|number| format!("d/f{number} 600 7:7 ={number}\n")).collect();
-    // More folders than a process can have open.
+    // Use more directories than the file descriptor limit.
     let dirs: String = (0..1500).map(|number| format!("e{number}/\ne{number}/f =x\n")).collect();
     let mut image = Image::from_layers(&[]).context(&format!("d/ 711\n{files}{dirs}"));
     let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_500_000_000);
@@ -352,16 +353,16 @@ fn an_archive_is_unpacked_and_merges() {
 #[test]
 fn an_archive_does_not_leave_the_image_through_its_links() {
     let mut image = Image::from_layers(&["d/\nd/l -> ../../outside"]).context("l/\nl/f =1");
-    // Here the link leads if the host follows it from a layer.
+    // The symlink would lead here if it were resolved on the host.
     let outside = image.dir.path().join("outside");
     fs::create_dir(&outside).unwrap();
-    // Without an entry for `l`, nothing replaces the link.
+    // The archive has no entry for `l`, so the symlink is not replaced.
     let mut tar = std::process::Command::new("tar");
     tar.args(["-cf", "t.tar", "l/f"]).current_dir(image.file(""));
     assert!(tar.status().unwrap().success());
     image.build("ADD t.tar /d/").unwrap();
     assert_eq!(read(&outside), "");
-    // As with Docker, the target is the root for links while an archive is unpacked.
+    // As in Docker, symlinks resolve with the destination as root during extraction.
     assert_eq!(image.files(), lines(&["d/", "d/l -> ../../outside", "d/outside/", "d/outside/f =1"]));
 }
 

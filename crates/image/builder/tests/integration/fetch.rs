@@ -1,4 +1,4 @@
-//! `ADD` of URLs and git repositories, and contexts behind URLs. These tests need root, and git.
+//! Tests of remote contexts and of `ADD` with URLs and Git repositories. They require root and `git`.
 
 use crate::harness::engine::within;
 use crate::harness::{TestNode, on_lab};
@@ -13,14 +13,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
-/// `me:hush-hush`
+/// Basic credentials for `me:hush-hush`.
 const BASIC: &str = "Basic bWU6aHVzaC1odXNo";
 
-/// A server of files on this thread's loopback. It ends with the test's process.
+/// An HTTP file server on this thread's loopback interface. Runs until the test process exits.
 struct Server {
     dir: PathBuf,
     address: String,
-    /// Each request's path, and its status.
+    /// Path and response status of each request.
     seen: Arc<Mutex<Vec<(String, u16)>>>,
 }
 
@@ -38,7 +38,7 @@ impl Server {
         let (dir, seen) = (server.dir.clone(), Arc::clone(&server.seen));
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                // A client that goes away is none of the server's business.
+                // Ignore client disconnects.
                 let _ = answer(stream, &dir, &seen);
             }
         });
@@ -50,7 +50,7 @@ impl Server {
     }
 }
 
-/// Serves one request. The tag of a file is its content's length.
+/// Serves one request, using the file's length as its `ETag`.
 fn answer(mut stream: TcpStream, dir: &Path, seen: &Mutex<Vec<(String, u16)>>) -> std::io::Result<()> {
     let mut lines = BufReader::new(stream.try_clone()?).lines();
     let first = lines.next().unwrap_or_else(|| Ok(String::new()))?;
@@ -123,7 +123,7 @@ fn git(dir: &Path, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
-/// A repository with two commits, a tag at the first, and a subfolder.
+/// Creates a repository with two commits, a tag on the first, and a subdirectory.
 fn repository(server: &Server) -> Vec<String> {
     let source = server.dir.join("source");
     fs::create_dir_all(source.join("sub")).unwrap();
@@ -163,7 +163,7 @@ fn a_repository_is_added_at_the_commit_that_is_meant() {
         assert!(lab.has(first.built(), "/kept/.git/HEAD"));
         server.asked();
         assert!(lab.build(&client, &dockerfile).await.ran().is_empty());
-        // The names are looked up again, but nothing else.
+        // The refs are resolved again, but nothing is fetched.
         assert!(server.asked().len() <= 6);
         let build =
             async |what: &str| lab.build(&client, &format!("FROM BASE\nADD {what} /x\n")).await.error();
@@ -238,7 +238,7 @@ fn no_program_of_git_outlives_a_build_that_is_given_up() {
             outcome = lab.build(&client, &text) => panic!("{}", outcome.error()),
             accepted = silent.accept() => accepted.unwrap(),
         };
-        // Its end is a reset or an empty read.
+        // The connection closes with either a reset or EOF.
         let _ = within(tokio::io::copy(&mut connection, &mut tokio::io::sink())).await;
     });
 }
@@ -263,12 +263,12 @@ fn an_archive_behind_a_url_is_unpacked_only_on_demand() {
 #[test]
 fn what_has_the_given_checksum_is_added() {
     on_lab(|lab| async move {
-        // As `echo hello | sha256sum` prints it.
+        // Output of `echo hello | sha256sum`.
         const SUM: &str = "5891b5b522d5df086d0ff0b110fbd9d21bb4fc7163af34d08286a2e846f6be03";
         let server = Server::start(&lab);
         let (commits, address) = (repository(&server), &server.address);
         fs::write(server.dir.join("hello.txt"), "hello\n").unwrap();
-        // The tag is an object of its own, and the sum is that of its commit. The start of a commit is enough.
+        // For an annotated tag, the checksum is that of the commit. A prefix of the hash is sufficient.
         let dockerfile = format!(
             "FROM BASE\nADD --checksum=sha256:{SUM} {address}/hello.txt /file\n\
              ADD --checksum={} {address}/repo.git#v1 /old/\nADD --checksum={} {address}/repo.git /new/\n",

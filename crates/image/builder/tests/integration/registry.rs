@@ -1,4 +1,4 @@
-//! Base images that are only at a registry, and built images on their way there. This test needs root.
+//! Tests pulling base images from a registry and pushing built images to it. Requires root.
 
 use crate::harness::on_lab;
 use gantry_images::{Progress, ProgressSink, Registries};

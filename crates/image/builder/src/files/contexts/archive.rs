@@ -1,4 +1,4 @@
-//! Contexts that come as an archive. They are not kept after the build, because there is nothing to compare with before all is here.
+//! Contexts uploaded as a tar archive. They are not cached, because an archive is always transferred in full.
 
 use super::{Context, Contexts, open_context};
 use crate::error::{Result, io};
@@ -9,13 +9,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 impl Contexts {
-    /// Unpacks a tar archive in any compression. Blocks.
+    /// Unpacks an optionally compressed tar archive into a temporary context. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the archive is unreadable, malformed or exceeds the extraction limits, or if its files cannot
+    /// be written.
     pub fn unpack(&self, archive: impl Read) -> Result<Arc<Context>> {
         let place = self.create_context_dir("archive")?;
         let files = place.files();
         let root = Root::open(&files).map_err(|error| io("open", &files)(error.into()))?;
-        // Who had the files on the client's side means nothing here.
-        expand(archive, Path::new("the context's archive"), root, Some((0, 0)))?;
+        // The client's file ownership is irrelevant, so root owns everything.
+        expand(archive, Path::new("the context archive"), root, Some((0, 0)))?;
         open_context(place, None)
     }
 }

@@ -1,7 +1,8 @@
-//! A context on its way in.
+//! Incremental transfer of a build context.
 //!
-//! As long as all entries are those of the kept context, nothing is written. With the first that differs a new folder begins. It
-//! gets the unchanged files at the end, so a client that goes away leaves the kept context whole.
+//! Nothing is written while the entries match the cached context. The first difference starts a new
+//! directory. Unchanged files are carried over only at the end, so a client disconnect leaves the cached
+//! context intact.
 
 use super::writer::ContextWriter;
 use super::{Context, ContextDir, Contexts, name_of, open_context, read_index};
@@ -24,49 +25,53 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A file that was written so shortly before it was sent is sent again next time. Clocks of file systems are coarse, and
-/// another project may have a file of the same size from the same moment.
+/// Files modified within this window before a transfer are requested again next time.
+///
+/// File system timestamps are coarse, so a different file, even from another project, could have the same
+/// size and mtime.
 const RACY_MTIME_WINDOW: SignedDuration = SignedDuration::from_secs(2);
-/// So many files are compared by their content though they look the same. The client names a folder only by the last part of its
-/// path, so the kept files may be those of another project whose files have the same sizes and times.
+/// Maximum number of apparently unchanged files whose content is verified.
+///
+/// Clients identify a directory only by its base name, so the cached files could belong to another project
+/// with the same sizes and mtimes.
 const MAX_COMPARED_FILES: usize = 64;
-/// Larger files are not compared.
+/// Maximum size in bytes of a file whose content is verified.
 const MAX_COMPARED_FILE_SIZE: u64 = 64 * 1024;
-/// Smaller files are written at once when they are complete.
+/// Files up to this many bytes are buffered and written in one call.
 const SMALL_FILE_SIZE: usize = 64 * 1024;
 
-/// A context on its way in. Dropping it forgets all that came.
+/// A context transfer in progress. Dropping it discards the received data.
 #[derive(Debug)]
 pub struct Incoming {
     contexts: Contexts,
     key: String,
     old: Option<PreviousContext>,
-    /// So many entries are those of the kept context, without a gap.
+    /// Number of leading entries that match the cached context.
     same: usize,
     begun: Timestamp,
     checks: ContentChecks,
     fresh: Option<NewContext>,
 }
 
-/// The context that is kept under the same key.
+/// The context previously cached under the same key.
 #[derive(Debug)]
 struct PreviousContext {
     context_dir: Arc<ContextDir>,
     index: Arc<Index>,
 }
 
-/// A file whose content is on its way.
+/// A file whose content is being received.
 #[derive(Debug)]
 pub struct File {
     number: usize,
     attributes: Attributes,
     content: Option<Box<Content>>,
-    /// The digest of the kept file that should be the same.
+    /// Digest of the cached file, if the content was requested only for verification.
     known: Option<Digest>,
 }
 
 impl File {
-    /// Whether the content is only compared with what is kept.
+    /// Returns whether the content is only verified against the cache instead of being stored.
     pub fn is_compared(&self) -> bool {
         self.known.is_some()
     }
@@ -77,7 +82,7 @@ impl File {
     }
 }
 
-/// Comparisons of kept files with those of the client.
+/// Spot checks that cached files have the same content as the client's.
 #[derive(Debug, Default)]
 struct ContentChecks {
     count: usize,
@@ -85,7 +90,7 @@ struct ContentChecks {
 }
 
 impl ContentChecks {
-    /// Asks for the content of an entry that seems to be known.
+    /// Selects an apparently unchanged entry for verification, within the size and count limits.
     fn request_content(&mut self, entry: &Entry, known: Option<Digest>) -> Option<File> {
         let is_cheap = matches!(entry.kind, Sent::File(size) if size <= MAX_COMPARED_FILE_SIZE);
         if !is_cheap || self.count == MAX_COMPARED_FILES {
@@ -96,13 +101,13 @@ impl ContentChecks {
     }
 }
 
-/// What a new folder needs of an entry.
+/// Whether the content of an entry must be transferred.
 enum EntryNeed {
-    /// Its content.
+    /// The content is required.
     Wanted(File),
-    /// Nothing: the kept context has it, with this digest.
+    /// The cached context already contains the entry, with this digest.
     Known(Digest),
-    /// Nothing: it has no content.
+    /// The entry has no content.
     Complete,
 }
 
@@ -110,7 +115,7 @@ enum EntryNeed {
 struct Content {
     hasher: Hasher,
     size: u64,
-    /// What is not written yet.
+    /// Data not yet written to the file.
     buffer: Vec<u8>,
     file: Option<fs::File>,
 }
@@ -120,8 +125,9 @@ impl Incoming {
         let context_dir = contexts.kept().get(&name_of(key)).cloned();
         let old = context_dir.and_then(|context_dir| {
             let index = read_index(&context_dir);
-            let index = index
-                .inspect_err(|error| tracing::warn!(error = error.whole(), "a kept context is not used"));
+            let index = index.inspect_err(|error| {
+                tracing::warn!(error = error.whole(), "ignoring an unreadable cached build context")
+            });
             Some(PreviousContext { context_dir, index: Arc::new(index.ok()?) })
         });
         Incoming {
@@ -135,8 +141,13 @@ impl Incoming {
         }
     }
 
-    /// Takes the next entry: folders before their content, names in the order of their bytes. Gives something if the content of the
-    /// file is wanted.
+    /// Adds the next entry and returns a handle if the client must send its content.
+    ///
+    /// Entries must be sorted bytewise by name, with each directory before its contents.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the path is invalid or too long, or if the entry cannot be created on disk.
     pub fn entry(&mut self, entry: Entry) -> std_io::Result<Option<File>> {
         let stamp = stamp(&entry);
         if self.fresh.is_none() {
@@ -154,7 +165,11 @@ impl Incoming {
         }
     }
 
-    /// Takes the next bytes of a file.
+    /// Appends `data` to a file.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be created or written.
     pub fn write(&mut self, file: &mut File, data: &[u8]) -> std_io::Result<()> {
         if file.known.is_some() {
             file.content.get_or_insert_default().hasher.update(data);
@@ -164,7 +179,11 @@ impl Incoming {
         written.map_err(std_io::Error::other)
     }
 
-    /// Takes the end of a file.
+    /// Completes a file after its last chunk.
+    ///
+    /// # Errors
+    ///
+    /// Fails if buffered data cannot be written or the file's metadata cannot be applied.
     pub fn finish(&mut self, file: File) -> std_io::Result<()> {
         if let Some(known) = file.known {
             self.checks.have_failed |= file.digest() != known;
@@ -173,16 +192,23 @@ impl Incoming {
         self.fresh().and_then(|fresh| fresh.finish(file)).map_err(std_io::Error::other)
     }
 
-    /// Whether the kept files are those of another folder. Then the client has to be asked again, after [`Incoming::done`].
+    /// Returns whether verification showed that the cached context belongs to a different directory.
+    ///
+    /// If so, call [`Incoming::done`] to evict it, then repeat the transfer.
     pub fn is_misled(&self) -> bool {
         self.checks.have_failed
     }
 
-    /// Everything is here.
+    /// Completes the transfer and caches the context.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`Incoming::is_misled`] is true, or if unchanged files, hard links or the index cannot be
+    /// written.
     pub fn done(mut self) -> std_io::Result<Arc<Context>> {
         if self.is_misled() {
             self.contexts.forget(&self.key);
-            return Err(std_io::Error::other("the kept files are those of another folder"));
+            return Err(std_io::Error::other("the cached build context belongs to a different directory"));
         }
         self.end().map_err(std_io::Error::other)
     }
@@ -202,7 +228,7 @@ impl Incoming {
         self.contexts.keep(&self.key, place, fresh.end(may_take)?)
     }
 
-    /// The new folder, which begins with what came so far.
+    /// Returns the new context, creating it from the entries matched so far on first use.
     fn fresh(&mut self) -> Result<&mut NewContext> {
         if self.fresh.is_none() {
             let place = self.contexts.create_context_dir(&name_of(&self.key))?;
@@ -220,22 +246,22 @@ fn gone() -> std_io::Error {
     std_io::ErrorKind::NotFound.into()
 }
 
-/// A new folder.
+/// A new version of a context, under construction.
 #[derive(Debug)]
 struct NewContext {
     context_dir: Arc<ContextDir>,
     files: ContextWriter,
     index: Index,
     old: Option<(PreviousContext, ContextWriter)>,
-    /// The record of the old index that may be the next entry.
+    /// Position of the next candidate record in the old index.
     next: usize,
-    /// Unchanged entries, by their numbers in the new and in the old index.
+    /// Unchanged entries, as positions in the new and the old index.
     repeated: Vec<(usize, usize)>,
-    /// Other names of files, with their first ones. They are made at the end, when the files are there.
+    /// Hard links and their targets, created at the end when the targets exist.
     links: Vec<(usize, PathBuf)>,
-    /// Times of folders. Each new file would change them.
+    /// Directory mtimes, applied at the end because adding files changes them.
     times: Vec<(PathBuf, FileTime)>,
-    /// Files that are newer may change again without looking different.
+    /// Files modified after this time could change again without a new mtime.
     sure_until: Timestamp,
 }
 
@@ -264,13 +290,13 @@ impl NewContext {
         })
     }
 
-    /// Takes over the next record of the old context.
+    /// Reuses the next record of the old context.
     fn repeat(&mut self) -> Result<()> {
         let Some((old, files)) = &mut self.old else { return Ok(()) };
         let Some(record) = old.index.get(self.next) else { return Ok(()) };
         let path = Path::new(OsStr::from_bytes(record.path));
         if record.kind == Kind::Dir {
-            let time = self.files.repeat_dir(files, path).map_err(io("take over folder", path))?;
+            let time = self.files.repeat_dir(files, path).map_err(io("recreate directory", path))?;
             self.times.push((path.to_owned(), time));
         }
         self.repeated.push((self.index.push(&record).map_err(io("list", path))?, self.next));
@@ -278,7 +304,8 @@ impl NewContext {
         Ok(())
     }
 
-    /// Brings the unchanged files of the old context. With `may_take`, that loses the folders in which nothing has changed.
+    /// Hard links the unchanged files from the old context. If `may_take` is set, unchanged directories are
+    /// moved instead.
     fn take_over(&mut self, may_take: bool) -> Result<()> {
         let Some((old, files)) = &mut self.old else { return Ok(()) };
         let mut rest = self.repeated.as_slice();
@@ -289,25 +316,27 @@ impl NewContext {
             match record.kind {
                 Kind::Dir if may_take => {
                     let count = self.index.count_below(*new);
-                    // Numbers only rise. So if the last entry in the folder is at its place, then all are.
+                    // Positions strictly increase, so if the directory's last entry lines up, all its entries
+                    // do.
                     let is_same = count > 0
                         && old.index.count_below(*before) == count
                         && later.get(count - 1) == Some(&(new + count, before + count));
-                    // Some file systems can't do that.
+                    // Some file systems lack RENAME_EXCHANGE. Fall back to linking each file.
                     if is_same && self.files.exchange(files, path).is_ok() {
                         rest = &later[count..];
                     }
                 }
                 Kind::Dir | Kind::Nothing => {}
                 Kind::Other | Kind::HardLink => {
-                    self.files.link(files, path).map_err(io("take over", path))?
+                    self.files.link(files, path).map_err(io("reuse cached file", path))?
                 }
             }
         }
         Ok(())
     }
 
-    /// The digest of this entry in the old context, if that has it, too. Other names of a file go with that file.
+    /// Returns the cached digest of an unchanged entry. Hard links never match, because their target may have
+    /// changed.
     fn known(&mut self, entry: &Entry, stamp: &Digest) -> Option<Digest> {
         let (old, _) = self.old.as_ref()?;
         let path = entry.path.as_os_str().as_bytes();
@@ -341,12 +370,12 @@ impl NewContext {
             path: path.as_os_str().as_bytes(),
         };
         match &entry.kind {
-            // Nobody can connect to a socket that was sent.
+            // Sockets are skipped because a copy would have no listener.
             Sent::Socket | Sent::File(_) => {}
             Sent::HardLink(first) => self.links.push((self.index.len(), first.clone())),
             Sent::Directory => {
                 let made =
-                    self.files.make_dir(path, attributes.clone()).map_err(io("create folder", path))?;
+                    self.files.make_dir(path, attributes.clone()).map_err(io("create directory", path))?;
                 self.times.push((path.clone(), made));
             }
             _ => self.files.make_node(entry).map_err(io("create", path))?,
@@ -399,7 +428,7 @@ impl NewContext {
         Ok(())
     }
 
-    /// Makes what could not be made before.
+    /// Carries over unchanged files, applies the deferred hard links and mtimes, and returns the index.
     fn end(mut self, may_take: bool) -> Result<Index> {
         self.take_over(may_take)?;
         for (number, first) in std::mem::take(&mut self.links) {
@@ -410,13 +439,13 @@ impl NewContext {
             }
         }
         for (path, time) in self.times.iter().rev() {
-            self.files.set_time(path, *time).map_err(io("change the time of", path))?;
+            self.files.set_time(path, *time).map_err(io("set the modification time of", path))?;
         }
         Ok(self.index)
     }
 }
 
-/// The digest of an entry, as far as it is known when the entry comes. Files get theirs with their content.
+/// Computes an entry's digest from its metadata. Files get a placeholder until their content arrives.
 fn known_digest(kind: &Sent, attributes: &Attributes) -> Digest {
     let device = |major: &u32, minor: &u32| rustix::fs::makedev(*major, *minor).to_le_bytes();
     let of = |kind, content: &[u8]| digest::of_object(kind, attributes, content);

@@ -1,4 +1,4 @@
-//! The files of a context as they are written. The paths come from a client, but none leads out of the folder.
+//! Writes the files of a context, confining client-supplied paths to its directory.
 
 use crate::files::attributes::{Attributes, NEW_FILE, open_dir, times};
 use crate::files::copy_pool::link_or_copy;
@@ -12,7 +12,8 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-/// The files of a context. The folder that was used last is open, because files come folder by folder.
+/// A writer for one context. Keeps the most recent parent directory open, because entries arrive grouped by
+/// directory.
 #[derive(Debug)]
 pub(super) struct ContextWriter {
     root: Root,
@@ -27,7 +28,7 @@ impl ContextWriter {
         Ok(ContextWriter { root, last: PathBuf::new(), dir })
     }
 
-    /// The open folder of a path, and the last name.
+    /// Returns the open parent directory and the file name of `path`.
     fn at<'p>(&mut self, path: &'p Path) -> io::Result<(BorrowedFd<'_>, &'p OsStr)> {
         let name = path.file_name().ok_or(io::ErrorKind::InvalidFilename)?;
         let parent = path.parent().unwrap_or(Path::new(""));
@@ -43,7 +44,7 @@ impl ContextWriter {
         Ok(rustix::fs::openat(dir, name, NEW_FILE, Mode::RUSR)?.into())
     }
 
-    /// Makes a folder. Gives its time, which must be set when all files are in it.
+    /// Creates a directory and returns the mtime that the caller must set after populating it.
     pub fn make_dir(&mut self, path: &Path, attributes: Attributes) -> io::Result<FileTime> {
         let (dir, name) = self.at(path)?;
         rustix::fs::mkdirat(dir, name, Mode::RWXU)?;
@@ -52,7 +53,7 @@ impl ContextWriter {
         Ok(time)
     }
 
-    /// The same with the attributes of a folder in another context.
+    /// Creates a directory like `make_dir`, with the metadata of the same path in `other`.
     pub fn repeat_dir(&mut self, other: &mut ContextWriter, path: &Path) -> io::Result<FileTime> {
         let (from, name) = other.at(path)?;
         let dir = open_dir(from, name)?;
@@ -60,21 +61,21 @@ impl ContextWriter {
         self.make_dir(path, Attributes { xattrs: xattrs(dir.as_fd())?, ..Attributes::from_stat(&stat) })
     }
 
-    /// Takes over something from another context that is no folder.
+    /// Hard links or copies a non-directory from `other`.
     pub fn link(&mut self, other: &mut ContextWriter, path: &Path) -> io::Result<()> {
         let (from, name) = other.at(path)?;
         let (to, _) = self.at(path)?;
         link_or_copy(from, to, name)
     }
 
-    /// Exchanges a folder, and all that is in it, with that of another context.
+    /// Atomically swaps a directory with the one at the same path in `other`.
     pub fn exchange(&mut self, other: &mut ContextWriter, path: &Path) -> io::Result<()> {
         let (from, name) = other.at(path)?;
         let (to, _) = self.at(path)?;
         Ok(rustix::fs::renameat_with(from, name, to, name, RenameFlags::EXCHANGE)?)
     }
 
-    /// Makes something that is neither a folder nor a regular file.
+    /// Creates a symlink, device node or FIFO.
     pub fn make_node(&mut self, entry: &Entry) -> io::Result<()> {
         let (dir, name) = self.at(&entry.path)?;
         let node = |kind, (major, minor): (u32, u32)| {
@@ -89,7 +90,7 @@ impl ContextWriter {
         Attributes::sent(entry).apply_at(dir, name, matches!(entry.kind, Kind::Symlink(_)))
     }
 
-    /// Gives a file another name.
+    /// Creates `path` as a hard link to `first`.
     pub fn add_name(&mut self, first: &Path, path: &Path) -> io::Result<()> {
         Ok(self.root.hardlink(first, path)?)
     }

@@ -1,4 +1,4 @@
-//! `ADD` unpacks archives: into a folder of its own first, from where the files move to their places in the image.
+//! Archive extraction for `ADD`. Files are unpacked into a staging directory and then moved into place.
 
 use super::target::Target;
 use super::{Copier, CopyError, Result};
@@ -15,10 +15,14 @@ use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::Path;
 use std::rc::Rc;
 
-/// Where archives are unpacked, in the new layer. No image has such a name.
+/// Name of the staging directory in the new layer, chosen not to collide with image content.
 const STAGING_DIR: &str = ".gantry-unpacked";
 
-/// Whether a file is a tar archive in any compression. Its name does not matter. Afterwards the file is read from its beginning.
+/// Returns whether a file is an optionally compressed tar archive, judging by its content. Rewinds the file.
+///
+/// # Errors
+///
+/// Fails if the file is not seekable.
 pub fn is_archive(file: &File) -> io::Result<bool> {
     let mut start = file;
     start.seek(SeekFrom::Start(0))?;
@@ -28,11 +32,11 @@ pub fn is_archive(file: &File) -> io::Result<bool> {
 }
 
 fn staging_error<E: Into<io::Error>>(archive: &Path) -> impl FnOnce(E) -> CopyError {
-    CopyError::refused("make a folder to unpack", archive.to_owned())
+    CopyError::refused("stage archive", archive.to_owned())
 }
 
 impl Copier<'_> {
-    /// Unpacks an archive into the target, which is a folder then.
+    /// Unpacks an archive into the destination, which is always treated as a directory.
     pub(super) fn unpack(&mut self, file: &File, path: &Path) -> Result<()> {
         let new = Attributes { mode: 0o755, ..self.new.clone() };
         let target = Target::at(self.image.find(self.target)?, &new)?;
@@ -54,8 +58,8 @@ impl Copier<'_> {
     }
 }
 
-/// Unpacks an archive in any compression into a folder. `path` is its name in messages, and `owner` gets the files instead of those
-/// whom the archive names.
+/// Unpacks an optionally compressed tar archive. `path` names it in errors, and `owner` overrides the
+/// ownership of its entries.
 pub(crate) fn expand(archive: impl Read, path: &Path, into: Root, owner: Option<Owner>) -> Result<Unpacked> {
     let limits = Limits::default();
     let plain =
@@ -69,19 +73,19 @@ pub(crate) fn expand(archive: impl Read, path: &Path, into: Root, owner: Option<
 
 struct Merge<'a> {
     unpacked: &'a Unpacked,
-    /// The target, which is `/` for the links that the archive goes through.
+    /// The destination directory, which acts as `/` when resolving symlinks.
     root: &'a TreeDir,
 }
 
 impl Merge<'_> {
-    /// Moves what is in a folder of the archive to a folder of the image.
+    /// Moves the contents of a staged directory into an image directory.
     fn merge(&self, from: &TreeDir, into: &Rc<Target>) -> Result<()> {
         for entry in from.list()? {
             let view = into.view();
             let old = view.look(&entry.name)?.map(|old| old.kind);
             let is_dir = entry.kind == FileType::Directory;
             let path = from.path_of(&entry.name);
-            // The archive has files in this folder, but does not say what the folder is like.
+            // An implied directory has contents in the archive but no entry, and so no metadata.
             let is_implied =
                 is_dir && self.unpacked.implied.contains(path.strip_prefix("/").unwrap_or(&path));
             match old {

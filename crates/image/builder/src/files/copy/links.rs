@@ -1,11 +1,12 @@
-//! A hard link gives a layer a file of its source without a copy. That is why a copy of many files is fast.
+//! Decides when `COPY` hard links a source file instead of copying it, which makes large copies fast.
 //!
-//! It can be seen in a container: the file's count of links is above one, and two files with the same inode are "the same file" for
-//! cp(1). So there are only links where that does no harm:
+//! Hard links are observable in a container: the link count exceeds one, and cp(1) treats paths with the same
+//! inode as "the same file". They are therefore restricted:
 //!
-//! - The first few files of a step are copied, because that costs nothing. Most steps have no more.
-//! - Nothing in `/etc` and `/var/spool` is a link, because cron, for one, ignores a table that has two names.
-//! - An image has links in one of its layers at most. So no inode appears at two places of an image.
+//! - The first few files of a step are copied, which is cheap and covers most steps entirely.
+//! - Files in `/etc` and `/var/spool` are always copied. cron, for example, ignores a crontab with multiple
+//!   links.
+//! - At most one layer of an image uses hard links, so unrelated paths in an image never share an inode.
 
 use crate::error::TreeError;
 use crate::files::tree::{Entry, Origin, Tree, TreeDir};
@@ -13,37 +14,37 @@ use rustix::fs::XattrFlags;
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
-/// The attribute of a layer's own folder that says that there are links in it.
+/// Returns the extended attribute that marks a layer as containing hard links to its source.
 fn mark() -> &'static str {
-    // An engine without root borrows from overlayfs, whose attributes no container sees.
+    // Rootless engines use the overlayfs namespace, whose attributes are hidden from containers.
     if gantry_linux::userns::is_initial() { "trusted.gantry.links" } else { "user.overlay.gantry-links" }
 }
 
-/// So many files of a step are copied before links are made.
+/// Number of files that a step copies before it switches to hard links.
 const LINK_COUNT_THRESHOLD: usize = 256;
-/// A file of this size is worth a link always.
+/// Size in bytes from which a file is hard linked regardless of the file count.
 const LINK_SIZE_THRESHOLD: i64 = 16 << 20;
 
-/// Decides where links are made.
+/// Hard link bookkeeping for one copy step.
 #[derive(Debug)]
 pub(super) struct Links {
-    /// The folder of the new layer.
+    /// Root directory of the new layer.
     layer: TreeDir,
-    /// A layer of the image has links.
+    /// Whether hard links are disabled, explicitly or because another layer already uses them.
     is_taken: bool,
     is_marked: bool,
-    /// The layers of the image, by their folders' inodes.
+    /// Device and inode of each layer directory of the image.
     below: HashSet<(u64, u64)>,
-    /// The source's layers that the image has too.
+    /// For each source layer, whether it is also a layer of the image.
     shared: Vec<bool>,
-    /// The device of the source.
+    /// Device number of the source.
     device: u64,
     copied: usize,
-    /// Counts what the sources match.
+    /// Sequence number of the current source match.
     turn: usize,
-    /// The turn in which each inode was linked.
+    /// The match (`turn`) in which each inode was linked.
     linked: HashMap<u64, usize>,
-    /// The first name in the layer of copied files that have several.
+    /// Path of the first copy of each source file with multiple links, by device and inode.
     copies: HashMap<(u64, u64), PathBuf>,
 }
 
@@ -65,12 +66,12 @@ impl Links {
         })
     }
 
-    /// Copies everything.
+    /// Disables hard links to the source.
     pub fn forbid(&mut self) {
         self.is_taken = true;
     }
 
-    /// Begins with the files of a tree.
+    /// Switches to a new source tree.
     pub fn source(&mut self, tree: &Tree) -> Result<(), TreeError> {
         let layers = tree.root().identities()?;
         self.shared = layers.iter().map(|layer| self.below.contains(layer)).collect();
@@ -78,13 +79,13 @@ impl Links {
         Ok(())
     }
 
-    /// Begins with the next match. Files that have several names keep them only within a match.
+    /// Starts the next match. Hard links between source files are preserved only within a match.
     pub fn next(&mut self) {
         self.turn += 1;
         self.copies.clear();
     }
 
-    /// Whether a file may become a link to its source.
+    /// Returns whether `entry` may be hard linked into the directory `target`.
     pub fn may_link(&self, from: &TreeDir, entry: &Entry, target: &Path) -> bool {
         !self.is_taken
             && !self.copies.contains_key(&(self.device, entry.inode))
@@ -94,17 +95,17 @@ impl Links {
             && self.linked.get(&entry.inode).is_none_or(|turn| *turn == self.turn)
     }
 
-    /// Whether so many files were copied that links are worth it.
+    /// Returns whether enough files have been copied to switch to hard links.
     pub fn are_many(&self) -> bool {
         self.copied >= LINK_COUNT_THRESHOLD
     }
 
-    /// Whether a file of this size is worth a link.
+    /// Returns whether a file is large enough to hard link regardless of the file count.
     pub fn is_large(size: i64) -> bool {
         size >= LINK_SIZE_THRESHOLD
     }
 
-    /// Takes note of a link.
+    /// Records a hard link and marks the layer as containing one.
     pub fn was_linked(&mut self, entry: &Entry) -> rustix::io::Result<()> {
         self.linked.insert(entry.inode, self.turn);
         if !self.is_marked
@@ -116,12 +117,12 @@ impl Links {
         Ok(())
     }
 
-    /// The name that a copy of the same file has in the layer.
+    /// Returns the path of an earlier copy of the same inode.
     pub fn copy_of(&self, file: (u64, u64)) -> Option<&Path> {
         self.copies.get(&file).map(PathBuf::as_path)
     }
 
-    /// Takes note of a copy. `file` is known if it may have further names.
+    /// Records a copy. `file` is the source's device and inode if it has multiple links.
     pub fn was_copied(&mut self, file: Option<(u64, u64)>, path: impl FnOnce() -> PathBuf) {
         self.copied += 1;
         if let Some(file) = file {
@@ -129,13 +130,13 @@ impl Links {
         }
     }
 
-    /// The folder of the new layer.
+    /// Returns the root directory of the new layer.
     pub fn layer(&self) -> &TreeDir {
         &self.layer
     }
 }
 
-/// Whether programs look at the count of links here.
+/// Returns whether programs are known to check link counts under `dir`.
 fn counts_links(dir: &Path) -> bool {
     dir.starts_with("/etc") || dir.starts_with("/var/spool")
 }

@@ -1,14 +1,16 @@
-//! The owner that `--chown` names: ids, or names in the image's own passwd and group files.
+//! Resolves `--chown` values using the image's `/etc/passwd` and `/etc/group`.
 
 use crate::error::TreeError;
 use crate::files::attributes::Owner;
 use crate::files::tree::Tree;
 
-/// A longer file is no list of users or groups.
+/// Maximum number of bytes read from a passwd or group file.
 const MAX_PASSWD_SIZE: u64 = 10 << 20;
 
-/// Reads `user[:group]`. A user's name brings its own group, and a number stands for the group of the same number. As in BuildKit, an
-/// unknown user and an empty group are root.
+/// Resolves `user[:group]` to a UID and GID.
+///
+/// The group defaults to a named user's primary group, or to the UID for a numeric user. As in BuildKit, an
+/// unknown user and an empty group resolve to root.
 pub(crate) fn resolve(image: &Tree, text: &str) -> Result<Owner, TreeError> {
     let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
     let (uid, mut gid) = match user.parse() {
@@ -25,7 +27,7 @@ pub(crate) fn resolve(image: &Tree, text: &str) -> Result<Owner, TreeError> {
     Ok((uid, gid))
 }
 
-/// The third and the fourth field of the line that begins with this name.
+/// Returns the third and fourth fields of the passwd or group entry for `name`.
 fn line(image: &Tree, file: &str, name: &str) -> Result<Option<[u32; 2]>, TreeError> {
     let text = image.read(file, MAX_PASSWD_SIZE)?.unwrap_or_default();
     let text = String::from_utf8_lossy(&text);

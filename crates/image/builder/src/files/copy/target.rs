@@ -1,4 +1,4 @@
-//! A target is a folder of the image that files are put into. The new layer gets it as soon as something is.
+//! Destination directories of a copy, created in the new layer on first write.
 
 use super::{CopyError, Result};
 use crate::files::attributes::{Attributes, modified, open_dir, times};
@@ -15,21 +15,21 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// A folder of the image that files are put into.
+/// A destination directory in the image.
 #[derive(Debug)]
 pub(super) struct Target {
     above: Option<Rc<Target>>,
     name: OsString,
-    /// What the image has of it, without a part in the new layer.
+    /// View of the directory before it is created in the new layer.
     below: TreeDir,
-    /// The same with that part.
+    /// View of the directory once it exists in the new layer.
     made: OnceCell<TreeDir>,
-    /// What it looks like if it is new.
+    /// Metadata to use if no layer has the directory.
     new: Attributes,
 }
 
 impl Target {
-    /// The folder at a place. The folders that are missing there become new ones.
+    /// Returns the target for a resolved path. Missing directories are later created with the metadata `new`.
     pub fn at(place: ResolvedPath, new: &Attributes) -> Result<Rc<Target>> {
         let ResolvedPath { dirs, end } = place;
         let mut target: Option<Rc<Target>> = None;
@@ -59,10 +59,11 @@ impl Target {
         Target { above, name, below, made, new }
     }
 
-    /// A folder in this one.
+    /// Returns the target for a subdirectory.
     ///
     /// # Errors
-    /// Something else has the name, even if it is a link to a folder.
+    ///
+    /// Fails if `name` exists and is not a directory, even if it is a symlink to one.
     pub fn child(self: &Rc<Target>, name: &OsStr, new: Attributes) -> Result<Rc<Target>> {
         let view = self.view();
         let below = match view.look(name)? {
@@ -73,17 +74,17 @@ impl Target {
         Ok(Rc::new(Target::new(Some(Rc::clone(self)), name.to_owned(), below, new)))
     }
 
-    /// What the image has of it now.
+    /// Returns the current merged view of the directory.
     pub fn view(&self) -> &TreeDir {
         self.made.get().unwrap_or(&self.below)
     }
 
-    /// The folder, if this copy has made it and so nothing else can be in it.
+    /// Returns the directory's file descriptor if this copy created it, which rules out preexisting entries.
     pub fn fresh(&self) -> Option<&Arc<OwnedFd>> {
         self.made.get().filter(|_| !self.below.exists())?.only_top()
     }
 
-    /// The folder with its part in the new layer, which is made if need be.
+    /// Creates the directory in the new layer if necessary and returns the merged view.
     pub fn made(&self) -> Result<&TreeDir> {
         if let Some(made) = self.made.get() {
             return Ok(made);
@@ -95,13 +96,13 @@ impl Target {
         Ok(self.made.get_or_init(|| self.below.with_top(fd)))
     }
 
-    /// The part in the new layer.
+    /// Returns the directory's file descriptor in the new layer, creating the directory if necessary.
     pub fn top(&self) -> Result<BorrowedFd<'_>> {
         let made = self.made()?;
         made.top().ok_or_else(|| self.failed("open", io::ErrorKind::NotFound.into()))
     }
 
-    /// Makes the folder in the new layer look as it does below. That does not count as a change of the folder above.
+    /// Recreates a lower directory in the new layer with the same metadata, preserving the parent's mtime.
     fn copy_up(&self, parent: &TreeDir) -> io::Result<OwnedFd> {
         let Some(top) = parent.top() else { return Err(io::ErrorKind::NotFound.into()) };
         let before = rustix::fs::fstat(top)?;
@@ -117,7 +118,7 @@ impl Target {
     fn make(&self, parent: &TreeDir) -> io::Result<OwnedFd> {
         let Some(top) = parent.top() else { return Err(io::ErrorKind::NotFound.into()) };
         let is_hidden = match rustix::fs::mkdirat(top, &self.name, Mode::RWXU) {
-            // Nothing was found, so this is a whiteout.
+            // The lookup found nothing, so the existing entry must be a whiteout.
             Err(Errno::EXIST) => {
                 rustix::fs::unlinkat(top, &self.name, AtFlags::empty())?;
                 rustix::fs::mkdirat(top, &self.name, Mode::RWXU)?;
@@ -133,7 +134,7 @@ impl Target {
         Ok(fd)
     }
 
-    /// Runs `create`, which makes something of this name in the new layer. What had the name gives way, but no folder does.
+    /// Calls `create` to create `name` in the new layer, replacing any existing non-directory.
     pub fn put<T>(
         &self,
         name: &OsStr,
@@ -143,7 +144,7 @@ impl Target {
         self.try_put(name, create)?.map_err(CopyError::refused(operation, self.view().path_of(name)))
     }
 
-    /// As [`Target::put`], for a caller that knows what else to do if the kernel refuses.
+    /// Works like [`Target::put`], but returns the errno from `create` so that the caller can fall back.
     pub fn try_put<T>(
         &self,
         name: &OsStr,
@@ -168,7 +169,7 @@ impl Target {
             Some(entry) if entry.kind == FileType::Directory => {
                 Err(CopyError::DirInTheWay(view.path_of(name)))
             }
-            // What a lower layer has is hidden by a new file.
+            // The new file shadows the entry in the lower layer.
             Some(entry) if !view.is_on_top(&entry) => Ok(()),
             _ => match rustix::fs::unlinkat(self.top()?, name, AtFlags::empty()) {
                 Err(Errno::NOENT) => Ok(()),
@@ -177,7 +178,8 @@ impl Target {
         }
     }
 
-    /// Moves a file or a whole folder here, whatever has its name. The image must not have a folder where one is moved to.
+    /// Moves a file or directory here, replacing any entry with the same name. Must not be used to move a
+    /// directory onto an existing directory.
     pub fn move_here(&self, from: &TreeDir, entry: &Entry) -> Result<()> {
         let (view, top, name) = (self.made()?, self.top()?, entry.name.as_os_str());
         let old = view.look(name)?.filter(|old| view.is_on_top(old));
@@ -185,7 +187,7 @@ impl Target {
             gantry_linux::root::remove_tree_at(top, name)?;
             rustix::fs::renameat(from.holder(entry), name, top, name)?;
             if entry.kind == FileType::Directory && old.is_some() {
-                // What was replaced may have hidden a folder of the layers below.
+                // The replaced entry may have hidden a lower directory, which must stay hidden.
                 set_opaque(&open_dir(top, name)?)?;
             }
             Ok(())
@@ -193,13 +195,13 @@ impl Target {
         replace().map_err(CopyError::refused("replace", view.path_of(name)))
     }
 
-    /// Gives the folder in the new layer other attributes.
+    /// Applies `attributes` to the directory in the new layer.
     pub fn describe(&self, attributes: &Attributes) -> Result<()> {
         let top = self.top()?;
         attributes.apply(top).map_err(|source| self.failed("change", source))
     }
 
-    /// Sets the time of its last change.
+    /// Sets the directory's mtime.
     pub fn set_time(&self, time: FileTime) -> Result<()> {
         let set = rustix::fs::futimens(self.top()?, &times(time));
         set.map_err(|errno| self.failed("change", errno.into()))

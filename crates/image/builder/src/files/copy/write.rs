@@ -1,4 +1,4 @@
-//! The writer puts files of a tree into folders of the image.
+//! Copies files from a source tree into destination directories.
 
 use super::links::Links;
 use super::target::Target;
@@ -18,7 +18,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// Smaller files are read and written at once.
+/// Files below this size in bytes are copied through a buffer.
 const SMALL_FILE_SIZE: usize = 64 * 1024;
 
 pub(super) struct Writer<'a> {
@@ -26,7 +26,8 @@ pub(super) struct Writer<'a> {
     pub links: Links,
     buffer: Vec<u8>,
     pool: CopyPool,
-    /// Times of folders that get files from the crew. There may be more of them than a process can have open.
+    /// Directory mtimes to apply once the pool has finished. Stored by path to avoid exhausting file
+    /// descriptors.
     times: Vec<(PathBuf, FileTime)>,
 }
 
@@ -42,7 +43,7 @@ impl<'a> Writer<'a> {
         })
     }
 
-    /// Copies what is in a folder.
+    /// Recursively copies the contents of `from` that pass the filter.
     pub fn fill(
         &mut self,
         from: &TreeDir,
@@ -76,7 +77,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Gives a folder its attributes. Each file that the crew still has to bring would change its time.
+    /// Applies a directory's metadata. Defers the mtime while the pool may still add files.
     fn describe_dir(&mut self, dir: &Target, mut look: Attributes) -> Result<()> {
         if self.pool.is_busy() {
             let path = dir.view().path();
@@ -85,7 +86,7 @@ impl<'a> Writer<'a> {
         dir.describe(&look)
     }
 
-    /// Waits until all files are there.
+    /// Waits for pending copies and applies the deferred mtimes.
     pub fn flush(&mut self) -> Result<()> {
         let done = self.pool.done();
         done.map_err(|(path, source)| CopyError::Refused { operation: "link", path, source })?;
@@ -93,12 +94,12 @@ impl<'a> Writer<'a> {
         for (path, time) in self.times.drain(..) {
             let inside = path.strip_prefix("/").unwrap_or(&path);
             rustix::fs::utimensat(layer, inside, &times(time), AtFlags::SYMLINK_NOFOLLOW)
-                .map_err(CopyError::refused("change the time of", path.clone()))?;
+                .map_err(CopyError::refused("set the modification time of", path.clone()))?;
         }
         Ok(())
     }
 
-    /// What a copied folder looks like.
+    /// Returns the metadata for the copy of `dir`.
     fn dir_attributes(&self, dir: &TreeDir) -> Result<Attributes> {
         let Some(stat) = dir.own_stat()? else {
             return Ok(Attributes { mode: 0o755, ..Attributes::default() });
@@ -106,7 +107,7 @@ impl<'a> Writer<'a> {
         Ok(Attributes { xattrs: dir.own_xattrs()?, ..self.changed(&stat) })
     }
 
-    /// The attributes of a source after `--chown` and `--chmod`.
+    /// Returns a source's metadata with `--chown` and `--chmod` applied.
     pub fn changed(&self, stat: &Stat) -> Attributes {
         let (owner, mode) = self.access;
         let mut attributes = Attributes::from_stat(stat);
@@ -118,12 +119,12 @@ impl<'a> Writer<'a> {
         attributes
     }
 
-    /// The mode of a file after `--chmod`.
+    /// Applies `--chmod` to a file mode.
     pub fn mode_of(&self, mode: u32) -> u32 {
         self.access.1.map_or(mode, |change| change.apply(mode, false))
     }
 
-    /// Copies something that is no folder.
+    /// Copies a non-directory entry.
     pub fn put(&mut self, from: &TreeDir, entry: &Entry, target: &Target, name: &OsStr) -> Result<()> {
         match entry.kind {
             FileType::RegularFile => self.put_file(from, entry, target, name),
@@ -135,7 +136,7 @@ impl<'a> Writer<'a> {
             kind => {
                 let stat = from.stat(entry)?;
                 if kind == FileType::CharacterDevice && stat.st_rdev == 0 {
-                    // overlayfs would take it for the mark of a removed file, and refuses it too.
+                    // A 0:0 character device would act as a whiteout. overlayfs rejects it as well.
                     return Err(CopyError::refused("mknod", target.view().path_of(name))(Errno::PERM));
                 }
                 let mode = rustix::fs::Mode::from_raw_mode(0o600);
@@ -145,7 +146,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Gives the attributes of the source to something that must not be opened.
+    /// Applies the source's metadata to a symlink or special file without opening it.
     fn describe(&self, from: &TreeDir, entry: &Entry, target: &Target, name: &OsStr) -> Result<()> {
         let attributes = self.changed(&from.stat(entry)?);
         let applied = attributes.apply_at(target.top()?, name, entry.kind == FileType::Symlink);
@@ -177,7 +178,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Lets other threads bring a file that stays as it is, into a folder that this copy has made.
+    /// Queues a file whose metadata is unchanged for the copy pool. Returns `false` if it is ineligible, for
+    /// example because the destination directory already existed.
     fn submit_to_pool(
         &mut self,
         from: &TreeDir,
@@ -189,7 +191,7 @@ impl<'a> Writer<'a> {
         let Some(fresh) = target.fresh().filter(|_| name == entry.name) else { return Ok(false) };
         let how = match may_link {
             true => CopyMethod::Link,
-            // Whoever copies a file with several names must know the others.
+            // The pool does not track inodes, so it cannot preserve hard links.
             false if from.stat(entry)?.st_nlink > 1 => return Ok(false),
             false => CopyMethod::Copy((from.origin() == Origin::Foreign).then_some((0, 0))),
         };
@@ -218,16 +220,16 @@ impl<'a> Writer<'a> {
             return self.write(target, name, &attributes, &mut content);
         }
         let file = self.create(target, name)?;
-        // The kernel copies, and shares the blocks if the file system can.
+        // Copies in the kernel, using reflinks where the file system supports them.
         let copied = io::copy(&mut content, &mut &file).and_then(|_| attributes.apply(&file));
         copied.map_err(CopyError::refused("copy", target.view().path_of(name)))
     }
 
-    /// Makes a link to the source; tells whether that works here.
+    /// Hard links the source file. Returns `false` if it must be copied instead.
     fn link(&mut self, from: &TreeDir, entry: &Entry, target: &Target, name: &OsStr) -> Result<bool> {
         let (holder, none) = (from.holder(entry), AtFlags::empty());
         match target.try_put(name, |top| rustix::fs::linkat(holder, &entry.name, top, name, none))? {
-            // Another file system, too many links already, or a file that nobody may change.
+            // Different file system, link limit reached, or immutable file.
             Err(Errno::XDEV | Errno::MLINK | Errno::PERM) => return Ok(false),
             other => other.and_then(|()| self.links.was_linked(entry)),
         }
@@ -235,7 +237,7 @@ impl<'a> Writer<'a> {
         Ok(true)
     }
 
-    /// Makes another name for a file that was copied already.
+    /// Creates a hard link to a file that was already copied.
     fn link_copy(&self, copy: &Path, target: &Target, name: &OsStr) -> Result<()> {
         let copy = copy.strip_prefix("/").unwrap_or(copy);
         let Some(layer) = self.links.layer().top() else { return Ok(()) };

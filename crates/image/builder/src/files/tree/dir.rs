@@ -1,4 +1,4 @@
-//! A folder of a tree is open in each layer that has a part of it.
+//! Merged directories, backed by one file descriptor per contributing layer.
 
 use super::{Origin, Result, Rules, TreeError};
 use crate::files::index::Index;
@@ -17,40 +17,40 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Each level needs descriptors and a part of the stack.
+/// Maximum directory depth, which bounds file descriptor and stack usage.
 pub(crate) const MAX_DEPTH: usize = 256;
 
-/// A folder of a tree.
+/// An open directory in a tree.
 #[derive(Debug, Clone)]
 pub struct TreeDir(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     parts: Vec<Part>,
-    /// The path in the tree, from `/`.
+    /// Absolute path within the tree.
     path: PathBuf,
     depth: usize,
     rules: Arc<Rules>,
     ignored: ignore::DirMatch,
 }
 
-/// What one layer has of a folder. The topmost comes first.
+/// The directory's instance in one layer. Parts are ordered from top to bottom.
 #[derive(Debug, Clone)]
 struct Part {
     layer: usize,
     fd: Arc<OwnedFd>,
 }
 
-/// Something in a folder.
+/// A directory entry.
 #[derive(Debug, Clone)]
 pub struct Entry {
-    /// Its name.
+    /// File name within the directory.
     pub name: OsString,
-    /// What it is.
+    /// File type, without following symlinks.
     pub kind: FileType,
-    /// The number of its inode.
+    /// Inode number.
     pub inode: u64,
-    /// Which part of the folder has it.
+    /// Index of the part that contains the entry.
     part: usize,
 }
 
@@ -64,14 +64,14 @@ impl TreeDir {
         TreeDir(Arc::new(Inner { parts, path, depth: 0, rules, ignored: ignore::DirMatch::default() }))
     }
 
-    /// The root of a tree with the same files and other rules.
+    /// Returns the same root directory with different rules.
     pub(super) fn with_rules(&self, rules: Arc<Rules>) -> TreeDir {
         let Inner { parts, path, depth, ignored, .. } = &*self.0;
         let (parts, path, ignored) = (parts.clone(), path.clone(), ignored.clone());
         TreeDir(Arc::new(Inner { parts, path, depth: *depth, rules, ignored }))
     }
 
-    /// Its path in the tree, from `/`.
+    /// Returns the absolute path within the tree.
     pub fn path(&self) -> &Path {
         &self.0.path
     }
@@ -100,7 +100,11 @@ impl TreeDir {
         move |source| TreeError::Refused { operation, path: self.path_of(name), source: source.into() }
     }
 
-    /// What has this name; none if nothing has it.
+    /// Looks up an entry by name. Returns `None` if it is missing, whited out or ignored.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TreeError::Refused`] if the entry cannot be inspected.
     pub fn look(&self, name: &OsStr) -> Result<Option<Entry>> {
         for (part, Part { fd, .. }) in self.0.parts.iter().enumerate() {
             let stat = match rustix::fs::statat(fd, name, AtFlags::SYMLINK_NOFOLLOW) {
@@ -118,9 +122,13 @@ impl TreeDir {
         Ok(None)
     }
 
-    /// All that is in it, sorted by the bytes of the names.
+    /// Lists the visible entries, sorted bytewise by name.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TreeError::Refused`] if the directory cannot be read or an entry cannot be inspected.
     pub fn list(&self) -> Result<Vec<Entry>> {
-        // A name that comes and goes shows only in the folder's own time.
+        // An entry that is created and then removed is detectable only through the directory's ctime.
         if self.0.rules.trail.is_some()
             && let Some(stat) = self.own_stat()?
         {
@@ -130,7 +138,7 @@ impl TreeDir {
         for (part, Part { fd, .. }) in self.0.parts.iter().enumerate() {
             self.list_part(part, fd.as_fd(), &mut entries).map_err(self.refused("list", OsStr::new("")))?;
         }
-        // The order of equal names stays, so the topmost layer wins.
+        // The sort is stable, so deduplication keeps the entry from the topmost layer.
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         if self.0.parts.len() > 1 {
             entries.dedup_by(|below, above| below.name == above.name);
@@ -153,7 +161,7 @@ impl TreeDir {
             }
             let mut kind = entry.file_type();
             if kind == FileType::Unknown {
-                // Some file systems do not tell it here.
+                // Some file systems do not report `d_type`.
                 let stat = rustix::fs::statat(fd, entry.file_name(), AtFlags::SYMLINK_NOFOLLOW)?;
                 kind = FileType::from_raw_mode(stat.st_mode);
             }
@@ -168,12 +176,17 @@ impl TreeDir {
             && is_overlay_whiteout(&self.stat(entry)?))
     }
 
-    /// How many folders are above it in its tree.
+    /// Returns the number of ancestors within the tree.
     pub(super) fn depth(&self) -> usize {
         self.0.depth
     }
 
-    /// Opens a folder in it.
+    /// Opens a subdirectory.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TreeError::TooDeep`] at the depth limit, or [`TreeError::Refused`] if the entry cannot be
+    /// opened as a directory.
     pub fn enter(&self, entry: &Entry) -> Result<TreeDir> {
         let name = &entry.name;
         if self.0.depth == MAX_DEPTH {
@@ -183,7 +196,7 @@ impl TreeDir {
         for part in &self.0.parts[entry.part..] {
             let fd = match rustix::fs::openat(&part.fd, name, OPEN_DIR, Mode::empty()) {
                 Err(Errno::NOENT) => continue,
-                // Something else hides what is below it.
+                // A non-directory hides all lower layers.
                 Err(Errno::NOTDIR | Errno::LOOP) if !parts.is_empty() => break,
                 other => other.map_err(self.refused("open", name))?,
             };
@@ -196,7 +209,7 @@ impl TreeDir {
         Ok(self.below(name, parts))
     }
 
-    /// A folder in this one, of which these parts are known.
+    /// Constructs a subdirectory from its parts.
     fn below(&self, name: &OsStr, parts: Vec<Part>) -> TreeDir {
         let path = self.path_of(name);
         let (rules, depth) = (Arc::clone(&self.0.rules), self.0.depth + 1);
@@ -204,12 +217,12 @@ impl TreeDir {
         TreeDir(Arc::new(Inner { parts, path, depth, rules, ignored }))
     }
 
-    /// A folder that does not exist yet.
+    /// Returns a placeholder for a subdirectory that does not exist yet.
     pub(crate) fn missing(&self, name: &OsStr) -> TreeDir {
         self.below(name, Vec::new())
     }
 
-    /// The same folder with a part in the topmost layer, which was just made.
+    /// Returns this directory with `fd` as its newly created part in the top layer.
     pub(crate) fn with_top(&self, fd: OwnedFd) -> TreeDir {
         let mut parts = vec![Part { layer: 0, fd: Arc::new(fd) }];
         parts.extend(self.0.parts.iter().filter(|part| part.layer != 0).cloned());
@@ -218,59 +231,59 @@ impl TreeDir {
         TreeDir(Arc::new(Inner { parts, path, depth: *depth, rules, ignored }))
     }
 
-    /// Its part in the topmost layer.
+    /// Returns the directory's file descriptor in the top layer, if it exists there.
     pub(crate) fn top(&self) -> Option<BorrowedFd<'_>> {
         self.0.parts.first().filter(|part| part.layer == 0).map(|part| part.fd.as_fd())
     }
 
-    /// Whether layers below the topmost have a part of it.
+    /// Returns whether the directory exists in a lower layer.
     pub(crate) fn has_lower(&self) -> bool {
         self.0.parts.last().is_some_and(|part| part.layer != 0)
     }
 
-    /// Whether the topmost layer has this entry.
+    /// Returns whether `entry` is in the top layer.
     pub(crate) fn is_on_top(&self, entry: &Entry) -> bool {
         self.layer_of(entry) == 0
     }
 
-    /// The number of the layer that has this entry, the topmost being 0.
+    /// Returns the index of the layer that contains `entry`, where 0 is the top layer.
     pub(crate) fn layer_of(&self, entry: &Entry) -> usize {
         self.0.parts[entry.part].layer
     }
 
-    /// Its parts, the topmost first.
+    /// Returns the directory's file descriptors, from top to bottom layer.
     pub(crate) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.0.parts.iter().map(|part| part.fd.as_fd())
     }
 
-    /// Device and inode of each part.
+    /// Returns the directory's device and inode in each layer.
     pub(crate) fn identities(&self) -> Result<Vec<(u64, u64)>> {
         let identity = |part: &Part| rustix::fs::fstat(&part.fd).map(|stat| (stat.st_dev, stat.st_ino));
         let identities = self.0.parts.iter().map(identity).collect::<rustix::io::Result<_>>();
         identities.map_err(self.refused("stat", OsStr::new("")))
     }
 
-    /// Whether a part has this attribute.
+    /// Returns whether the directory has the extended attribute `name` in any layer.
     pub(crate) fn is_marked(&self, name: &str) -> bool {
         self.0.parts.iter().any(|part| rustix::fs::fgetxattr(&part.fd, name, &mut [0u8; 8][..]).is_ok())
     }
 
-    /// Whether there is such a folder at all.
+    /// Returns whether the directory exists in any layer.
     pub(crate) fn exists(&self) -> bool {
         !self.0.parts.is_empty()
     }
 
-    /// The layer's part that has an entry. Other processes may change it, unless the tree is kept.
+    /// Returns the underlying directory that contains `entry`. In a host tree, other processes may modify it.
     pub(crate) fn holder(&self, entry: &Entry) -> BorrowedFd<'_> {
         self.0.parts[entry.part].fd.as_fd()
     }
 
-    /// The same, for another thread.
+    /// Returns the same file descriptor as `holder`, in a form that can be sent to another thread.
     pub(crate) fn shared_holder(&self, entry: &Entry) -> &Arc<OwnedFd> {
         &self.0.parts[entry.part].fd
     }
 
-    /// Its only part, if it is in the topmost layer.
+    /// Returns the directory's file descriptor if it exists only in the top layer.
     pub(crate) fn only_top(&self) -> Option<&Arc<OwnedFd>> {
         match self.0.parts.as_slice() {
             [only] if only.layer == 0 => Some(&only.fd),
@@ -278,19 +291,28 @@ impl TreeDir {
         }
     }
 
-    /// The descriptor that has the folder's attributes.
+    /// Returns the topmost file descriptor, which determines the directory's metadata.
     pub(crate) fn attributes_fd(&self) -> Option<BorrowedFd<'_>> {
         self.0.parts.first().map(|part| part.fd.as_fd())
     }
 
-    /// Attributes of the folder itself. A folder without any layer looks like an empty one of root.
+    /// Returns the directory's own metadata, or `None` if it exists in no layer. Such a directory is treated
+    /// as empty and owned by root.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TreeError::Refused`] if fstat(2) fails.
     pub fn own_stat(&self) -> Result<Option<Stat>> {
         let Some(fd) = self.attributes_fd() else { return Ok(None) };
         let stat = rustix::fs::fstat(fd).map_err(self.refused("stat", OsStr::new("")))?;
         Ok(Some(self.owned(stat)))
     }
 
-    /// Attributes of something in it.
+    /// Returns an entry's metadata without following symlinks.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TreeError::Refused`] if the entry has been removed or is inaccessible.
     pub fn stat(&self, entry: &Entry) -> Result<Stat> {
         let stat = rustix::fs::statat(self.holder(entry), &entry.name, AtFlags::SYMLINK_NOFOLLOW);
         Ok(self
@@ -310,18 +332,18 @@ impl TreeDir {
         stat
     }
 
-    /// The digest of the folder without its content, if it is known.
+    /// Returns the indexed digest of the directory's own metadata, if any.
     pub(crate) fn known(&self) -> Option<Digest> {
         self.record(self.path())
     }
 
-    /// The digest of something in it that is no folder, if it is known.
+    /// Returns the indexed digest of a non-directory entry, if any.
     pub(crate) fn known_of(&self, entry: &Entry) -> Option<Digest> {
         self.0.rules.index.as_ref()?;
         self.record(&self.path_of(&entry.name))
     }
 
-    /// The records of all that is in it, if the tree has an index and leaves nothing out.
+    /// Returns the index records of all descendants, if the tree has an index and no ignore patterns.
     pub(crate) fn records(&self) -> Option<(&Index, Range<usize>)> {
         let index = self.0.rules.index.as_deref().filter(|_| self.0.rules.ignored.is_empty())?;
         Some((index, index.below(self.path().strip_prefix("/").ok()?)?))
@@ -333,25 +355,37 @@ impl TreeDir {
     }
 
     /// Opens a regular file for reading.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TreeError::Refused`] if the entry is not a regular file or cannot be opened.
     pub fn open(&self, entry: &Entry) -> Result<File> {
-        // Contexts and layers may have nodes of the host's devices, and the daemon could read those.
+        // A device node in a context or layer must not let the daemon read a host device.
         if entry.kind != FileType::RegularFile {
-            return Err(self.refused("open", &entry.name)(io::Error::other("it is no regular file")));
+            return Err(self.refused("open", &entry.name)(io::Error::other("not a regular file")));
         }
-        // If somebody puts a fifo there meanwhile, the call must not wait for its writer.
+        // O_NONBLOCK prevents a hang if the file is concurrently replaced with a FIFO.
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         let opened = rustix::fs::openat(self.holder(entry), &entry.name, flags, Mode::empty());
         Ok(File::from(opened.map_err(self.refused("open", &entry.name))?))
     }
 
-    /// What a symbolic link says.
+    /// Returns the target of a symlink.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TreeError::Refused`] if the entry has been removed or is not a symlink.
     pub fn read_link(&self, entry: &Entry) -> Result<OsString> {
         let target = rustix::fs::readlinkat(self.holder(entry), &entry.name, Vec::new());
-        let target = target.map_err(self.refused("read link", &entry.name))?;
+        let target = target.map_err(self.refused("read symlink", &entry.name))?;
         Ok(OsString::from_vec(target.into_bytes()))
     }
 
-    /// Extended attributes of something in it, sorted, as far as they go with a file.
+    /// Returns an entry's extended attributes, sorted and filtered by [`carries`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TreeError::Refused`] if the entry cannot be opened or its attributes cannot be read.
     pub fn xattrs(&self, entry: &Entry) -> Result<Vec<(OsString, Vec<u8>)>> {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let fd = rustix::fs::openat(self.holder(entry), &entry.name, flags, Mode::empty());
@@ -359,17 +393,21 @@ impl TreeDir {
         xattrs(fd.as_fd()).map_err(self.refused("read extended attributes of", &entry.name))
     }
 
-    /// Extended attributes of the folder itself.
+    /// Returns the directory's own extended attributes, sorted and filtered by [`carries`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TreeError::Refused`] if the attributes cannot be read.
     pub fn own_xattrs(&self) -> Result<Vec<(OsString, Vec<u8>)>> {
         let Some(fd) = self.attributes_fd() else { return Ok(Vec::new()) };
         xattrs(fd).map_err(self.refused("read extended attributes of", OsStr::new("")))
     }
 }
 
-/// Extended attributes of an open object, sorted, as far as they go with a file.
+/// Returns the extended attributes of `fd`, sorted and filtered by [`carries`].
 pub(crate) fn xattrs(fd: BorrowedFd<'_>) -> io::Result<Vec<(OsString, Vec<u8>)>> {
     let mut found = Vec::new();
-    // This one call is enough for most files. A descriptor that gives no access does not allow it.
+    // Fast path: most files have no attributes. The call fails for O_PATH file descriptors.
     if rustix::fs::flistxattr_query(fd) == Ok(0) {
         return Ok(found);
     }
@@ -382,8 +420,10 @@ pub(crate) fn xattrs(fd: BorrowedFd<'_>) -> io::Result<Vec<(OsString, Vec<u8>)>>
     Ok(found)
 }
 
-/// Whether an extended attribute goes with a file into an image. Labels of the host's SELinux do not, and the marks of overlayfs
-/// would hide or redirect other files. Marks of layers stay with the layers.
+/// Returns whether an extended attribute is preserved when a file is copied into an image.
+///
+/// Excludes the host's SELinux labels, Gantry's layer markers, and overlayfs attributes, which could hide or
+/// redirect other files.
 pub fn carries(name: &OsStr) -> bool {
     let name = name.as_bytes();
     let marks: [&[u8]; 3] = [b"trusted.overlay.", b"user.overlay.", b"trusted.gantry."];

@@ -1,6 +1,6 @@
-//! What `.dockerignore` leaves out of a folder of the host.
+//! Applies `.dockerignore` patterns to a tree.
 //!
-//! An ignored folder is still there if an exception brings back a file in it.
+//! An ignored directory remains visible if an exception re-includes a file in it.
 
 use super::dir::{Entry, TreeDir};
 use super::{Result, TreeError};
@@ -9,7 +9,7 @@ use rustix::fs::FileType;
 use std::path::Path;
 
 impl TreeDir {
-    /// What the patterns say about a folder in this one.
+    /// Evaluates the ignore patterns for a subdirectory.
     pub(super) fn ignored_in(&self, path: &Path) -> ignore::DirMatch {
         let patterns = &self.rules().ignored;
         if patterns.is_empty() {
@@ -18,7 +18,7 @@ impl TreeDir {
         patterns.dir(self.ignored(), &relative(path))
     }
 
-    /// Whether something in this folder belongs to the tree.
+    /// Returns whether `entry` is visible after applying the ignore patterns.
     pub(super) fn shows(&self, entry: &Entry) -> Result<bool> {
         let patterns = &self.rules().ignored;
         if patterns.is_empty() {
@@ -43,7 +43,7 @@ impl TreeDir {
     }
 }
 
-/// The path as patterns have it: without the first slash.
+/// Strips the leading slash, because patterns match relative paths.
 fn relative(path: &Path) -> std::borrow::Cow<'_, str> {
     path.strip_prefix("/").unwrap_or(path).to_string_lossy()
 }

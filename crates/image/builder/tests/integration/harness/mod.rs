@@ -1,8 +1,8 @@
-//! A builder on a node of its own, and a client that has a folder and secrets.
+//! Test harness: a builder on a dedicated node, and a fake client with a context directory and secrets.
 
 #![allow(dead_code, reason = "the examples use only a part of it")]
 
-// It needs gantry_api and gantry_network.
+// The engine's harness depends on gantry_api and gantry_network.
 #[path = "../../../../../node/engine/tests/integration/harness/mod.rs"]
 pub mod engine;
 
@@ -53,14 +53,15 @@ pub fn open_builder(node: &Node) -> Builder {
     Builder::open(config, node.engine.clone(), Arc::clone(&node.images)).expect("a builder")
 }
 
-/// What a client has and asks for.
+/// A fake client's inputs and build options.
 #[derive(Clone, Default)]
 pub struct Client {
     pub dir: PathBuf,
     /// Named contexts.
     pub named: BTreeMap<String, PathBuf>,
     pub secrets: BTreeMap<String, Vec<u8>>,
-    /// Runs when a step asks for a secret: its key is made then, and its command has not begun.
+    /// Hook called when a step requests a secret: after its cache key is computed and before its command
+    /// starts.
     pub before_secret: Option<Arc<dyn Fn() + Send + Sync>>,
     pub agent: Option<PathBuf>,
     pub fresh: NoCache,
@@ -73,7 +74,7 @@ pub struct Client {
     pub images: BTreeMap<String, Reference>,
     /// Named contexts that are results of other builds.
     pub results: BTreeMap<String, Arc<BuiltImage>>,
-    /// What the context leaves out, if the builder gets the open folder.
+    /// If set, the builder reads the directory in place with these ignore patterns.
     pub ignored: Option<Patterns>,
 }
 
@@ -130,7 +131,7 @@ impl Inputs for Session {
     }
 }
 
-/// Sends a folder as a client of BuildKit does. Gives the files whose content was wanted.
+/// Sends a directory like a BuildKit client and returns the files whose content was requested.
 pub fn send(dir: &Path, incoming: &mut Incoming) -> std::io::Result<Vec<PathBuf>> {
     let mut wanted = Vec::new();
     let mut ahead = vec![PathBuf::new()];
@@ -180,14 +181,14 @@ pub fn send(dir: &Path, incoming: &mut Incoming) -> std::io::Result<Vec<PathBuf>
     Ok(wanted)
 }
 
-/// A build that is over.
+/// The result and progress events of a finished build.
 pub struct Outcome {
     pub result: Result<BuiltImage, Error>,
     pub events: Vec<Event>,
 }
 
 impl Outcome {
-    /// The image; fails with the build's error.
+    /// Returns the image, panicking if the build failed.
     pub fn built(&self) -> &BuiltImage {
         match &self.result {
             Ok(built) => built,
@@ -195,12 +196,12 @@ impl Outcome {
         }
     }
 
-    /// The message of a failed build.
+    /// Returns the error message of a failed build.
     pub fn error(&self) -> String {
         self.result.as_ref().expect_err("a failed build").whole()
     }
 
-    /// The steps as they were in the end, by their names.
+    /// Returns the final state of each step.
     pub fn steps(&self) -> Vec<Step> {
         let mut steps: Vec<Step> = Vec::new();
         for event in &self.events {
@@ -213,7 +214,7 @@ impl Outcome {
         steps
     }
 
-    /// The names of steps of the Dockerfile that ran.
+    /// Returns the names of the Dockerfile steps that were not cached.
     pub fn ran(&self) -> Vec<String> {
         let steps = self.steps().into_iter();
         let own =
@@ -222,7 +223,7 @@ impl Outcome {
             .collect()
     }
 
-    /// What all processes wrote.
+    /// Returns the combined output of all steps.
     pub fn output(&self) -> String {
         let outputs = self.events.iter().filter_map(|event| match event {
             Event::Output(output) => Some(String::from_utf8_lossy(&output.data).into_owned()),
@@ -233,14 +234,14 @@ impl Outcome {
 }
 
 impl TestNode {
-    /// A client with an empty folder.
+    /// Creates a client with an empty context directory.
     pub fn client(&self, name: &str) -> Client {
         let dir = self.node.path().join("clients").join(name);
         std::fs::create_dir_all(&dir).expect("a folder");
         Client { dir, ..Client::default() }
     }
 
-    /// Builds a Dockerfile; `BASE` in it is the test image.
+    /// Builds a Dockerfile, replacing `BASE` with the test image.
     pub async fn build(&self, client: &Client, dockerfile: &str) -> Outcome {
         let events = Arc::new(Mutex::new(Vec::new()));
         let taking = Arc::clone(&events);
@@ -250,7 +251,7 @@ impl TestNode {
         Outcome { result, events }
     }
 
-    /// The same with a journal of the caller.
+    /// Builds a Dockerfile, reporting to the caller's progress writer.
     pub async fn run(
         &self,
         client: &Client,
@@ -286,17 +287,17 @@ impl TestNode {
         self.builder.prepare(request, self.session(client), progress).await?.run().await
     }
 
-    /// The client's side of a build.
+    /// Returns the build inputs that `client` provides.
     pub fn session(&self, client: &Client) -> Arc<dyn Inputs> {
         Arc::new(Session { client: client.clone(), contexts: self.builder.contexts().clone() })
     }
 
-    /// The files of an image.
+    /// Returns the file tree of an image.
     pub fn tree(&self, built: &BuiltImage) -> Tree {
         Tree::of_layers(&self.node.images.dirs_of(&built.layers)).expect("layers")
     }
 
-    /// The text of a file in an image; none if there is no such file.
+    /// Reads a text file from an image, or returns `None` if it is missing.
     pub fn read(&self, built: &BuiltImage, path: &str) -> Option<String> {
         let text = self.tree(built).read(path, 1 << 20).expect("a file");
         text.map(|text| String::from_utf8(text).expect("text"))
@@ -306,7 +307,7 @@ impl TestNode {
         matches!(self.tree(built).find(path).map(|place| place.end), Ok(PathEnd::Dir | PathEnd::File(_)))
     }
 
-    /// What builds must not leave: mounts, drafts, processes' folders.
+    /// Lists leaked mounts, draft layers and container directories.
     pub fn leftovers(&self) -> Vec<String> {
         let mut left = Vec::new();
         for dir in ["build/mounts", "images/tmp", "run/c"] {
