@@ -1,4 +1,4 @@
-//! Generates the messages and services of BuildKit's clients from `proto/`, without `protoc`.
+//! Generates the BuildKit gRPC code from `proto/` without requiring `protoc`.
 
 const FILES: &[&str] = &[
     "shared.proto",

@@ -1,4 +1,4 @@
-//! The backend is what builds: this crate asks it, and knows nothing of Dockerfiles or containers itself.
+//! The interface between the protocol server and the builder that executes Dockerfiles.
 
 use crate::build::Build;
 use crate::failure::Failure;
@@ -17,42 +17,45 @@ use std::fs::File;
 use std::future::Future;
 use std::sync::Arc;
 
-/// A builder, as BuildKit's clients see it.
+/// A builder that can be served over the BuildKit protocol.
 ///
-/// One build is [`Backend::solve`] and then [`Backend::export`], both with the same [`Build`]. When the client stops the build or
-/// vanishes, [`Build::stopped`] fires; a call that still runs 10 seconds later is dropped.
+/// A build calls [`Backend::solve`] and then [`Backend::export`] with the same [`Build`]. When the client
+/// cancels or disconnects, [`Build::stopped`] fires, and calls still running 10 seconds later are dropped.
 pub trait Backend: Send + Sync + 'static {
-    /// What one solve gives for one platform: finished, under way or only planned. It lives while its build or a build that uses it
-    /// does, so work that nobody needs any more may end when it is dropped.
+    /// The per-platform result of a solve, which may be planned, running or finished.
+    ///
+    /// It lives as long as its build or any dependent build, so dropping it may cancel outstanding work.
     type Output: Send + Sync + 'static;
 
-    /// What this builder is and which platforms it builds for.
+    /// Returns the builder's identity and supported platforms.
     fn worker(&self) -> Worker;
 
-    /// Reads the Dockerfile and works out the images' configurations, or answers the question in `request.options.question`. Steps may
-    /// begin to run meanwhile, but the client waits for this answer before it asks for more.
+    /// Reads the Dockerfile and computes the image configurations, or handles the subrequest in
+    /// `request.options.question`.
+    ///
+    /// Steps may start in the background. The client waits for this result before it continues.
     fn solve(
         &self,
         build: &Build,
         request: Request<Self::Output>,
     ) -> impl Future<Output = Result<SolveOutput<Self::Output>, Failure>> + Send;
 
-    /// Ends when everything that the image needs has run.
+    /// Waits until all steps required by `image` have run.
     fn evaluate(
         &self,
         build: &Build,
         image: &Image<Self::Output>,
     ) -> impl Future<Output = Result<(), Failure>> + Send;
 
-    /// Finishes the images, one for each platform, and hands them to each of the build's exporters. Without an exporter it only
-    /// finishes them.
+    /// Completes the per-platform images and passes them to each of the build's exporters, if any.
     fn export(
         &self,
         build: &Build,
         images: Vec<Arc<Image<Self::Output>>>,
     ) -> impl Future<Output = Result<Exported, Failure>> + Send;
 
-    /// Opens a regular file in the result of a [`SolveTarget::Source`]. Clients know a missing one by the words "not found".
+    /// Opens a regular file in the result of a [`SolveTarget::Source`]. The error for a missing file must
+    /// contain "not found", which clients match.
     fn open_file(
         &self,
         image: &Image<Self::Output>,
@@ -62,106 +65,107 @@ pub trait Backend: Send + Sync + 'static {
         async { Err(Failure::unsupported("reading files of a result is not supported")) }
     }
 
-    /// What the build cache takes up.
+    /// Lists the build cache entries that match `filters`.
     fn usage(&self, filters: &[String]) -> impl Future<Output = Result<Vec<Usage>, Failure>> + Send;
 
-    /// Removes parts of the build cache and tells which.
+    /// Prunes the build cache and returns the removed entries.
     fn prune(&self, prune: Prune) -> impl Future<Output = Result<Vec<Usage>, Failure>> + Send;
 
-    /// Learns that a build is over, whatever its client says about it.
+    /// Notifies the backend that a build has finished, regardless of what the client reports.
     fn over(&self, build: &Build, failure: Option<&Failure>) {
         let _ = (build, failure);
     }
 
-    /// Gets the record of a build when it begins, and again with its news when it has ended. Builds by which clients only ask something
-    /// have none.
+    /// Stores a history record. Called when a build starts, and again with its progress events when it
+    /// finishes. Not called for internal builds.
     fn record(&self, record: Record, news: Vec<Event>) {
         let _ = (record, news);
     }
 
-    /// Records of builds, the latest first.
+    /// Returns the matching history records, newest first.
     fn history(&self, query: Query) -> impl Future<Output = Result<Vec<Record>, Failure>> + Send {
         let _ = query;
         async { Ok(Vec::new()) }
     }
 
-    /// Changes the history's record of one build.
+    /// Updates or deletes a build's history record.
     fn change_history(
         &self,
         build: &str,
         change: Change,
     ) -> impl Future<Output = Result<(), Failure>> + Send {
         let _ = (build, change);
-        async { Err(Failure::unsupported("there is no history of builds")) }
+        async { Err(Failure::unsupported("build history is not supported")) }
     }
 
-    /// The news of a build that has ended, for `buildx history logs`.
+    /// Returns the progress events of a finished build, for `buildx history logs`.
     fn replay(&self, build: &str) -> impl Future<Output = Option<Vec<Event>>> + Send {
         let _ = build;
         async { None }
     }
 }
 
-/// What a builder says of itself.
+/// The builder information reported to clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Worker {
-    /// Its identity.
+    /// Worker ID.
     pub id: String,
-    /// Version of the program, which `buildx inspect` shows.
+    /// Version shown by `buildx inspect`.
     pub version: String,
-    /// Platforms that it builds for, its own first.
+    /// Supported platforms, starting with the native one.
     pub platforms: Vec<Platform>,
-    /// The address that containers reach the host at, for `--add-host x:host-gateway`.
+    /// The host's address as seen from containers, for `--add-host x:host-gateway`.
     pub host_gateway: Option<std::net::IpAddr>,
 }
 
-/// What a client wants solved.
+/// A solve request.
 pub struct Request<O> {
-    /// What it is about.
+    /// The Dockerfile or remote source to solve.
     pub subject: SolveTarget,
     /// Options of `docker build`.
     pub options: Options,
-    /// Images of other builds under the names that [`crate::options::Context::Input`] has: `contexts = { x = "target:y" }` of bake.
+    /// Outputs of other builds, keyed by the names in [`crate::options::Context::Input`]. Used for Bake's
+    /// `contexts = { x = "target:y" }`.
     pub inputs: BTreeMap<String, Arc<Image<O>>>,
 }
 
-/// What a solve is about.
+/// The subject of a solve request.
 #[derive(Clone, PartialEq, Eq)]
 pub enum SolveTarget {
     /// A Dockerfile.
     Dockerfile,
-    /// Files from elsewhere, which the client then reads: `buildx bake https://…`.
+    /// A remote source whose files the client then reads, as in `buildx bake https://…`.
     Source(Source),
 }
 
-/// What a solve gives.
+/// The result of a solve.
 pub enum SolveOutput<O> {
     /// An image for each platform.
     Images(Vec<Image<O>>),
-    /// The answer to `--check` or `--call`.
+    /// The response to `--check` or `--call`.
     Report(Report),
 }
 
-/// An image that is built or can be.
+/// A solved image, whose steps may not have run yet.
 pub struct Image<O> {
-    /// What it runs on; needed when there are several.
+    /// Target platform. Required in multi-platform builds.
     pub platform: Option<Platform>,
-    /// Its configuration as JSON, or nothing if this is no image but files.
+    /// Image configuration as JSON. Empty if the result is only a set of files.
     pub config: Vec<u8>,
-    /// The configuration of the image that it was made from, if any.
+    /// Configuration of the base image, if any.
     pub base_config: Option<Vec<u8>>,
-    /// The backend's own.
+    /// Backend-specific result.
     pub output: O,
 }
 
-/// What exporters made.
+/// Metadata produced by a build's exporters.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Exported {
     /// The digest that `--iidfile`, `-q` and `--metadata-file` write.
     pub digest: Option<Digest>,
     /// The digest of the image's configuration.
     pub config_digest: Option<Digest>,
-    /// Names that the image got.
+    /// Names assigned to the image.
     pub names: Vec<Reference>,
     /// The OCI descriptor of the image's manifest or index, as JSON.
     pub descriptor: Option<serde_json::Value>,
@@ -170,7 +174,7 @@ pub struct Exported {
 }
 
 impl Exported {
-    /// The answer as clients read it.
+    /// Converts the metadata to BuildKit's exporter response map.
     pub(crate) fn into_response(self) -> BTreeMap<String, String> {
         let names: Vec<String> = self.names.iter().map(ToString::to_string).collect();
         let answers = [

@@ -1,4 +1,4 @@
-//! A build is one order of a client, from its first call until the client has its answer.
+//! The state of one build, from the client's first call to the final response.
 
 use crate::exporter::Exporter;
 use crate::options::Cache;
@@ -12,10 +12,10 @@ use std::sync::{Arc, OnceLock};
 use tokio::io::AsyncRead;
 use tokio_util::sync::CancellationToken;
 
-/// A context as one stream: an archive, or a Dockerfile alone.
+/// A context sent as a single stream: an archive or a bare Dockerfile.
 pub type Archive = Box<dyn AsyncRead + Send + Unpin>;
 
-/// One build, as its backend sees it.
+/// The backend's handle to a build.
 #[derive(Clone)]
 pub struct Build(Arc<Inner>);
 
@@ -23,7 +23,7 @@ struct Inner {
     id: String,
     session: String,
     sessions: Sessions,
-    /// The context, if it comes in a request of its own and not through the session.
+    /// The context, if it was uploaded in an HTTP request instead of through the session.
     archive: Mutex<Option<Archive>>,
     request: BuildRequest,
     progress: Progress,
@@ -31,16 +31,16 @@ struct Inner {
     backend_state: OnceLock<Arc<dyn Any + Send + Sync>>,
 }
 
-/// What the client ordered beside the Dockerfile's options. It is known before anything is solved.
+/// Build-level settings, which are known before the first solve. Excludes the frontend options.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct BuildRequest {
-    /// Where the result goes.
+    /// Output destinations (`--output`).
     pub exporters: Vec<Exporter>,
-    /// `--cache-to`.
+    /// Cache export destinations (`--cache-to`).
     pub cache_to: Vec<Cache>,
-    /// What the client's user allows to this build (`--allow`): `network.host`, `security.insecure`, `device=…`.
+    /// Entitlements granted with `--allow`: `network.host`, `security.insecure` or `device=…`.
     pub entitlements: BTreeSet<String>,
-    /// Whether the client only asks something, so that the build stays out of the history.
+    /// Whether this is an internal query by the client, which is excluded from the build history.
     pub internal: bool,
 }
 
@@ -57,42 +57,51 @@ impl Build {
         Build(Arc::new(Inner { id, session, sessions, archive, request, progress, stopped, backend_state }))
     }
 
-    /// The id that the client chose.
+    /// Returns the client-assigned build ID.
     pub fn id(&self) -> &str {
         &self.0.id
     }
 
-    /// What was ordered.
+    /// Returns the build-level settings.
     pub fn request(&self) -> &BuildRequest {
         &self.0.request
     }
 
-    /// Where to tell what happens.
+    /// Returns the sink for progress events.
     pub fn progress(&self) -> &Progress {
         &self.0.progress
     }
 
-    /// Fires when the client stops the build or vanishes, and when the build is over: nothing of it should go on after that.
+    /// Returns a token that fires when the client cancels or disconnects, or the build finishes. All work
+    /// must then stop.
     pub fn stopped(&self) -> &CancellationToken {
         &self.0.stopped
     }
 
-    /// A place for what the backend keeps about this build, from one call to the next.
+    /// Returns a slot in which the backend can keep state between calls.
     pub fn backend_state(&self) -> &OnceLock<Arc<dyn Any + Send + Sync>> {
         &self.0.backend_state
     }
 
-    /// Whether the client has named a session. One of `POST /build` need not.
+    /// Returns whether the client specified a session, which is optional for `POST /build`.
     pub fn has_session(&self) -> bool {
         !self.0.session.is_empty()
     }
 
-    /// The client's session. It may come later than the build, so it is waited for.
+    /// Returns the client's session, waiting for it to connect if necessary.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the session does not connect before the timeout.
     pub async fn session(&self) -> Result<Session, SessionError> {
         self.0.sessions.wait(&self.0.session).await
     }
 
-    /// The archive with the id that [`crate::options::Context::Upload`] has. It can be read once.
+    /// Opens the archive identified by [`crate::options::Context::Upload`]. It can be read only once.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the session does not connect in time or the client does not provide the upload.
     pub async fn upload(&self, id: &str) -> Result<Archive, SessionError> {
         match self.take_archive() {
             Some(archive) => Ok(archive),
@@ -104,7 +113,11 @@ impl Build {
         self.0.archive.lock().take()
     }
 
-    /// The session that has a directory: the one that the options name for it, or the build's own.
+    /// Returns the session that serves `directory` according to `options`, defaulting to the build's session.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the session does not connect before the timeout.
     pub async fn session_with(
         &self,
         directory: &str,

@@ -1,72 +1,73 @@
-//! An exporter is where the result of a build goes.
+//! Exporters: the output destinations of a build.
 
 use crate::proto::moby::buildkit::v1::{Exporter as Wire, SolveRequest};
 use gantry_model::reference::{InvalidReference, Reference};
 use std::collections::BTreeMap;
 
-/// One `--output`.
+/// A parsed `--output` option.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exporter {
-    /// Its place among the build's exporters, by which the client's session knows it.
+    /// Index among the build's exporters, which identifies it in the client's session.
     pub number: u32,
-    /// Where the result goes.
+    /// Output destination.
     pub target: Target,
-    /// Whether the files of each platform have a folder of their own; `None`: if there are several.
+    /// Whether each platform gets its own subdirectory. If `None`, only multi-platform builds are split.
     pub splits_platforms: Option<bool>,
-    /// Details, in the words of `--output`.
+    /// Raw `--output` attributes.
     pub attributes: BTreeMap<String, String>,
 }
 
-/// Where a result goes.
+/// The destination of an exporter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
-    /// The images of this node.
+    /// The node's image store.
     Images {
-        /// Names that the image gets, with tags.
+        /// Tagged names to assign to the image.
         names: Vec<Reference>,
-        /// Whether it then goes to the registries of its names.
+        /// Whether to also push each name to its registry.
         push: bool,
     },
-    /// A directory of the client ([`crate::session::Session::send_directory`]); with several platforms each has a folder such as
-    /// `linux_amd64`.
+    /// A directory on the client ([`crate::session::Session::send_directory`]). Multi-platform builds use
+    /// subdirectories such as `linux_amd64`.
     Directory,
-    /// An archive of the files ([`crate::session::Session::send_file`]).
+    /// A tar archive of the root file system ([`crate::session::Session::send_file`]).
     Archive,
-    /// An archive with the image ([`crate::session::Session::send_file`]).
+    /// An image archive ([`crate::session::Session::send_file`]).
     Image {
-        /// How it is laid out.
+        /// Archive format.
         layout: Layout,
-        /// Names in it.
+        /// Image names to record in the archive.
         names: Vec<Reference>,
     },
-    /// An OCI layout of the client ([`crate::session::Store::Export`]). The client writes its index.
+    /// An OCI layout directory on the client ([`crate::session::Store::Export`]). The client writes the
+    /// index.
     Blobs {
-        /// Names in it.
+        /// Image names to record in the layout.
         names: Vec<Reference>,
     },
 }
 
-/// How an archive holds an image.
+/// The format of an image archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Layout {
-    /// As an OCI layout.
+    /// OCI image layout.
     Oci,
-    /// As `docker save` writes it, which `docker load` reads.
+    /// The format of `docker save` and `docker load`.
     Docker,
 }
 
-/// Why an exporter can't be used.
+/// An error in an `--output` option.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidExporter {
-    /// There is none of this kind.
-    #[error("output type {0:?} does not exist: expected image, local, tar, oci or docker")]
+    /// The output type is unknown.
+    #[error("unknown output type {0:?}: expected image, local, tar, oci or docker")]
     Kind(String),
-    /// A name for the image is none.
-    #[error("output type {kind}: name")]
+    /// The `name` attribute is not a valid image reference.
+    #[error("invalid image name for output type {kind}")]
     Name {
-        /// The exporter.
+        /// The output type.
         kind: String,
-        /// What is wrong.
+        /// The underlying parse error.
         source: InvalidReference,
     },
 }
@@ -94,12 +95,12 @@ impl Exporter {
     }
 }
 
-/// Reads the exporters of a build.
+/// Parses the exporters of a solve request.
 pub(crate) fn read(request: &SolveRequest) -> Result<Vec<Exporter>, InvalidExporter> {
     (0..).zip(wire(request)).map(|(number, exporter)| Exporter::read(number, exporter)).collect()
 }
 
-/// The exporters as the client wrote them. Old clients have only one.
+/// Returns the raw exporters, falling back to the single-exporter fields used by older clients.
 pub(crate) fn wire(request: &SolveRequest) -> Vec<Wire> {
     if request.exporters.is_empty() && !request.old_exporter.is_empty() {
         let (r#type, attrs) = (request.old_exporter.clone(), request.old_exporter_attrs.clone());

@@ -1,4 +1,4 @@
-//! A failure is why a build ended without a result, told so that the client can show it beside the lines of the Dockerfile.
+//! Build failures, encoded so that clients can show the relevant Dockerfile lines.
 
 use crate::progress::CANCELED;
 use crate::proto::gantry::buildkit::{Detail, Status as Wire};
@@ -14,10 +14,11 @@ use std::fmt;
 use std::sync::Arc;
 use tonic::{Code, Status};
 
-/// Headers carry the details, and clients take 8 KiB to 1 MiB of them. A larger file is told without its text.
+/// Maximum size in bytes of the source text in an error. Larger text is omitted, because details are sent in
+/// headers, which clients limit to between 8 KiB and 1 MiB.
 const MAX_EXCERPT_SIZE: usize = 128 << 10;
 
-/// Why a build, or a question about builds, failed.
+/// An error returned to a BuildKit client: a gRPC code, a message and structured details.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Failure {
     code: Code,
@@ -25,45 +26,47 @@ pub struct Failure {
     details: Vec<Detail>,
 }
 
-/// Where in a file the cause is.
+/// The source location of a failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Excerpt {
-    /// The file's name as the user gave it.
+    /// File name as specified by the user.
     pub file: String,
-    /// All of its text; the client picks the lines.
+    /// Full text of the file, from which the client extracts the lines.
     pub text: Arc<str>,
-    /// First and last line, from 1, of each place.
+    /// Inclusive, 1-based line ranges.
     pub lines: Vec<(u32, u32)>,
 }
 
 impl Failure {
-    /// A failure with the text that the client prints after "failed to solve: ".
+    /// Creates a failure. The client prints `message` after "failed to solve: ".
     pub fn new(message: impl Into<String>) -> Failure {
         Failure { code: Code::Unknown, message: message.into(), details: Vec::new() }
     }
 
-    /// A failure from an error and its causes, joined by colons.
+    /// Creates a failure from an error and its sources, joined by colons.
     pub fn from_error(error: &dyn Error) -> Failure {
         Failure::new(gantry_model::error::chain(error))
     }
 
-    /// The client has stopped this build.
+    /// Creates the failure for a canceled build.
     pub fn canceled() -> Failure {
         Failure { code: Code::Cancelled, ..Failure::new(CANCELED) }
     }
 
-    /// What was asked for does not exist. Not for builds: clients would print the word NotFound in front.
+    /// Creates a `NotFound` failure. Do not use it for build errors, because clients prefix the message with
+    /// the code.
     pub fn not_found(message: impl Into<String>) -> Failure {
         Failure { code: Code::NotFound, ..Failure::new(message) }
     }
 
-    /// This builder never does what was asked. Clients do without it, where they can. Not for builds: clients would print the word
-    /// Unimplemented in front.
+    /// Creates an `Unimplemented` failure, which makes clients fall back where possible.
+    ///
+    /// Do not use it for build errors, because clients prefix the message with the code.
     pub fn unsupported(message: impl Into<String>) -> Failure {
         Failure { code: Code::Unimplemented, ..Failure::new(message) }
     }
 
-    /// Shows these lines of the Dockerfile below the message.
+    /// Attaches Dockerfile lines for the client to display.
     pub fn with_excerpt(self, excerpt: &Excerpt) -> Failure {
         let text = if excerpt.text.len() > MAX_EXCERPT_SIZE { "" } else { &excerpt.text };
         let line = |line: u32| json!({ "line": line });
@@ -76,35 +79,36 @@ impl Failure {
         self.with("errdefs.Source", &json!({ "info": info, "ranges": ranges }))
     }
 
-    /// Names the step that failed.
+    /// Attaches the digest of the failed step.
     pub fn with_step(self, step: &Digest) -> Failure {
         self.with("errdefs.Vertex", &json!({ "digest": step.to_string() }))
     }
 
-    /// Tells the exit code of the process that failed.
+    /// Attaches the exit code of the failed process.
     pub fn with_exit_code(self, code: u32) -> Failure {
         self.with("gatewayapi.ExitMessage", &json!({ "Code": code }))
     }
 
-    /// The same without the stacks that a client has added. They have its whole command line, with any passwords.
+    /// Removes stack traces added by the client. They contain its full command line, which may include
+    /// passwords.
     pub(crate) fn without_stacks(mut self) -> Failure {
         self.details.retain(|detail| !detail.type_url.contains("/stack.Stack"));
         self
     }
 
-    /// BuildKit's details are JSON under a name that is no protobuf type.
+    /// Appends a detail in BuildKit's encoding: JSON under a type URL that does not name a protobuf type.
     fn with(mut self, name: &str, value: &Value) -> Failure {
         let type_url = format!("github.com/moby/buildkit/{name}+json");
         self.details.push(Detail { type_url, value: value.to_string().into_bytes() });
         self
     }
 
-    /// Whether the client stopped the build.
+    /// Returns whether the build was canceled.
     pub fn is_canceled(&self) -> bool {
         self.code == Code::Cancelled
     }
 
-    /// The text that the client prints.
+    /// Returns the message that the client prints.
     pub fn message(&self) -> &str {
         &self.message
     }
@@ -113,9 +117,9 @@ impl Failure {
         Wire { code: i32::from(self.code), message: self.message.clone(), details: self.details.clone() }
     }
 
-    /// Reads a failure that a client hands back.
+    /// Decodes a failure returned by a client.
     pub(crate) fn from_wire(wire: Wire) -> Failure {
-        // A failure without a code would count as success.
+        // Code 0 would be interpreted as success.
         let code = match Code::from_i32(wire.code) {
             Code::Ok => Code::Unknown,
             code => code,
@@ -132,7 +136,7 @@ impl fmt::Display for Failure {
 
 impl Error for Failure {}
 
-/// In a file, a failure is the message that clients get, in base64.
+/// Serializes the failure as its base64-encoded protobuf message.
 impl Serialize for Failure {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         out.serialize_str(&STANDARD.encode(self.to_wire().encode_to_vec()))

@@ -1,4 +1,4 @@
-//! The history has a record of each build that runs or has ended. The backend keeps it, as long as it likes.
+//! Build history records. The backend is responsible for their storage and retention.
 
 use crate::failure::Failure;
 use crate::proto::moby::buildkit::v1::build_history_event::Type;
@@ -12,26 +12,26 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What is kept of a build. Its options are not printed, since people put passwords into build arguments.
+/// The history record of a build. `Debug` omits the options, because build arguments may contain passwords.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Record {
-    /// The id that the client chose.
+    /// Client-assigned build ID.
     pub build: String,
-    /// Options as the client sent them.
+    /// Raw frontend options.
     pub options: BTreeMap<String, String>,
-    /// Kinds of the exporters with their attributes, in the client's words.
+    /// Type and raw attributes of each exporter.
     pub exporters: Vec<(String, BTreeMap<String, String>)>,
-    /// When it began.
+    /// Start time.
     pub started: Timestamp,
-    /// When it ended.
+    /// Completion time, or `None` while the build is running.
     pub ended: Option<Timestamp>,
-    /// Why it failed.
+    /// The error, if the build failed.
     pub failure: Option<Failure>,
-    /// What the client was answered.
+    /// Exporter response sent to the client.
     pub response: BTreeMap<String, String>,
-    /// How many of its steps there were, had ended, and had been done before.
+    /// Total, completed and cached step counts.
     pub steps: StepCounts,
-    /// Whether it must not be removed by itself.
+    /// Whether the record is exempt from automatic removal.
     pub pinned: bool,
 }
 
@@ -47,14 +47,14 @@ impl fmt::Debug for Record {
     }
 }
 
-/// Numbers of steps.
+/// Step statistics of a build.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct StepCounts {
-    /// All of them.
+    /// Total number of steps.
     pub total: u32,
-    /// Those that ended.
+    /// Number of completed steps.
     pub completed: u32,
-    /// Those whose result was there already.
+    /// Number of cache hits.
     pub cached: u32,
 }
 
@@ -69,25 +69,25 @@ impl StepCounts {
     }
 }
 
-/// Which records a client wants. Clients also send filters, but apply those themselves.
+/// A history query. Filters are omitted because clients apply them locally.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Query {
-    /// One build.
+    /// If set, selects only the build with this ID.
     pub build: Option<String>,
-    /// Only builds that have not ended.
+    /// Whether to select only running builds.
     pub only_running: bool,
-    /// At most so many that have ended.
+    /// Maximum number of finished builds, or `None` for no limit.
     pub limit: Option<u32>,
 }
 
-/// What a client changes in a record.
+/// An update to a history record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// It must stay.
+    /// Exempt the record from automatic removal.
     Pin,
-    /// It may go.
+    /// Allow automatic removal.
     Unpin,
-    /// It goes now.
+    /// Delete the record.
     Remove,
 }
 
@@ -96,7 +96,7 @@ impl From<BuildHistoryRequest> for Query {
         Query {
             build: Some(request.r#ref).filter(|build| !build.is_empty()),
             only_running: request.active_only,
-            // A limit before the client's filters would hide records that match.
+            // Applying the limit before the client's filters would hide matching records.
             limit: u32::try_from(request.limit).ok().filter(|limit| *limit > 0 && request.filter.is_empty()),
         }
     }

@@ -1,12 +1,46 @@
-//! The protocol of BuildKit's clients (`docker build`, buildx, compose, bake) over any builder.
+//! A BuildKit protocol server that connects `docker build`, buildx, Compose and Bake to any builder.
 //!
-//! Two kinds of connections come from a client, both upgraded from HTTP/1.1 to HTTP/2 by the daemon:
-//! - on `/grpc` the client calls: [`Server::serve`]. What builds stands behind [`Backend`].
-//! - on `/session` it is called: [`Sessions::serve`]. A builder gets files, secrets and logins there, and sends results back
-//!   ([`Session`]).
+//! Clients open two kinds of connections, which the daemon upgrades from HTTP/1.1 to HTTP/2:
 //!
-//! Each build has a task, which the client's `Control/Solve` owns, and a [`Progress`] that the client's `Control/Status` reads. Whatever
-//! a client sends may be hostile: messages, queues and lists are bounded, and paths are checked before a builder sees them.
+//! - On `/grpc`, the client calls the daemon. [`Server::serve`] dispatches these calls to a [`Backend`].
+//! - On `/session`, the daemon calls the client. [`Sessions::serve`] registers a [`Session`], through which
+//!   the backend obtains files, secrets and credentials and sends its output.
+//!
+//! Each [`Build`] runs in a task owned by the client's `Control/Solve` call, and reports to a [`Progress`]
+//! that `Control/Status` streams.
+//!
+//! # Modules
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `backend`, `build` | The interface to the builder |
+//! | `server`, `registry` | gRPC services and the build lifecycle |
+//! | [`session`] | Calls to the client |
+//! | [`options`], `exporter`, `source` | Request parsing |
+//! | `progress`, `status`, `failure` | Progress and error reporting |
+//! | `history`, `usage` | Build history and cache records |
+//!
+//! # Invariants
+//!
+//! All client input is untrusted. Messages, queues and lists are bounded, and paths are validated before they
+//! reach the backend.
+//!
+//! # Examples
+//!
+//! ```
+//! use std::collections::BTreeMap;
+//!
+//! use gantry_buildkit::Options;
+//!
+//! let attributes = BTreeMap::from([
+//!     ("target".to_owned(), "release".to_owned()),
+//!     ("build-arg:VERSION".to_owned(), "1.2".to_owned()),
+//! ]);
+//! let options = Options::read(&attributes)?;
+//! assert_eq!(options.target.as_deref(), Some("release"));
+//! assert_eq!(options.build_args["VERSION"], "1.2");
+//! # Ok::<(), gantry_buildkit::options::InvalidOption>(())
+//! ```
 
 mod backend;
 mod build;
@@ -36,7 +70,7 @@ pub use session::{Session, SessionError, SessionHandshake, Sessions};
 pub use source::Source;
 pub use usage::{Prune, Usage};
 
-/// Messages and services, made from `proto/`.
+/// Messages and services generated from `proto/`.
 #[allow(missing_docs, clippy::all)]
 pub(crate) mod proto {
     include!(concat!(env!("OUT_DIR"), "/buildkit.rs"));

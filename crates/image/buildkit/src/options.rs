@@ -1,4 +1,4 @@
-//! Options are what `docker build` was told about one Dockerfile. Clients send them as text under names of BuildKit.
+//! `docker build` options, which clients send as BuildKit frontend attributes.
 
 pub(crate) mod context;
 mod read;
@@ -12,63 +12,67 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
-/// Options of one build. Few are printed, since people put passwords into build arguments.
+/// The frontend options of a build. `Debug` omits most fields, because build arguments may contain passwords.
 #[derive(Clone, PartialEq)]
 pub struct Options {
-    /// Where the files of COPY come from.
+    /// The main build context.
     pub context: Context,
-    /// A folder within the context that counts as its root.
+    /// Subdirectory to use as the context root.
     pub context_dir: Option<String>,
-    /// Contexts with a name (`--build-context`), which replace stages and images of that name. A name may end in `::PLATFORM`.
+    /// Named contexts (`--build-context`), which override stages and images of the same name. A name may end
+    /// in `::PLATFORM`.
     pub contexts: BTreeMap<String, Context>,
-    /// The directory of the session that has the Dockerfile.
+    /// Name of the session directory that contains the Dockerfile.
     pub dockerfile_directory: String,
-    /// Whether the Dockerfile comes from there although the context is no directory: `docker build -f - URL`.
+    /// Whether to read the Dockerfile from `dockerfile_directory` even if the context is not a directory, as
+    /// in `docker build -f - URL`.
     pub has_own_dockerfile: bool,
-    /// The Dockerfile's path there.
+    /// Path of the Dockerfile within its directory.
     pub dockerfile: String,
-    /// `--target`.
+    /// Stage to build (`--target`), or `None` for the last stage.
     pub target: Option<String>,
-    /// `--platform`; none: the builder's own.
+    /// Target platforms (`--platform`). Empty selects the builder's native platform.
     pub platforms: Vec<Platform>,
     /// Whether the result must be an index even for one platform.
     pub always_index: bool,
-    /// `--build-arg`, and what the client adds from its own configuration.
+    /// Build arguments from `--build-arg` and the client's configuration.
     pub build_args: BTreeMap<String, String>,
-    /// `--label`.
+    /// Image labels (`--label`).
     pub labels: BTreeMap<String, String>,
-    /// `--pull`: ask registries even if an image is here.
+    /// Whether to pull base images even if they exist locally (`--pull`).
     pub pull: bool,
-    /// `--no-cache` and `--no-cache-filter`.
+    /// Cache behavior (`--no-cache` and `--no-cache-filter`).
     pub cache: CacheUse,
-    /// `--cache-from`.
+    /// Caches to import (`--cache-from`).
     pub cache_from: Vec<Cache>,
-    /// `--add-host`.
+    /// Additional `/etc/hosts` entries (`--add-host`).
     pub hosts: Vec<(String, IpAddr)>,
-    /// `--network`.
+    /// Default network of `RUN` steps (`--network`).
     pub network: Network,
-    /// Host name in steps; the builder has a default.
+    /// Hostname of `RUN` steps, or `None` for the builder's default.
     pub hostname: Option<String>,
-    /// `--shm-size` in bytes.
+    /// Size of `/dev/shm` in bytes (`--shm-size`).
     pub shm_size: Option<u64>,
-    /// `--ulimit`: name, soft and hard limit.
+    /// Name, soft limit and hard limit of each `--ulimit`.
     pub ulimits: Vec<(String, i64, i64)>,
-    /// `--cgroup-parent`.
+    /// Parent cgroup of `RUN` steps (`--cgroup-parent`).
     pub cgroup_parent: Option<String>,
-    /// `--memory`, `--cpu-quota` and the like.
+    /// Resource limits such as `--memory` and `--cpu-quota`.
     pub limits: Resources,
-    /// What `--check` or `--call` wants to know in place of a build.
+    /// Subrequest to run instead of a build (`--check` or `--call`).
     pub question: Option<Subrequest>,
-    /// Whether files that are newer than `SOURCE_DATE_EPOCH` get that time. Stock clients say it with an exporter.
+    /// Whether to clamp file timestamps to `SOURCE_DATE_EPOCH`. Stock clients set this as an exporter
+    /// attribute instead.
     pub rewrites_times: bool,
-    /// Statements about the image that are wanted, by kind: `provenance`, `sbom`. The values are those of `--attest`.
+    /// Requested attestations: `--attest` parameters keyed by type (`provenance` or `sbom`).
     pub attestations: BTreeMap<String, String>,
-    /// Directories that another session than the build's has, with its id.
+    /// Session IDs by directory name, for directories not served by the build's own session.
     pub sessions: BTreeMap<String, String>,
 }
 
 impl Options {
-    /// Says where an input of the build is. The input `context` is the main context.
+    /// Replaces references to the frontend input `name` with `place`. The input `context` is the main
+    /// context.
     pub(crate) fn set_input(&mut self, name: &str, place: &Context) {
         if name == "context" {
             self.context = place.clone();
@@ -81,24 +85,24 @@ impl Options {
     }
 }
 
-/// Which steps may take their result from the cache.
+/// The steps that may use the build cache.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum CacheUse {
-    /// All.
+    /// Use the cache for every step.
     #[default]
     All,
-    /// None.
+    /// Rerun every step.
     None,
-    /// All but those of these stages.
+    /// Use the cache except in the named stages.
     Except(Vec<String>),
 }
 
-/// A cache outside the builder, to take results from or to bring them to. Its details may have keys to a cloud and are not printed.
+/// A remote cache to import or export. `Debug` omits the attributes, which may contain cloud credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Cache {
-    /// `registry`, `local`, `inline` …
+    /// Cache type, such as `registry`, `local` or `inline`.
     pub kind: String,
-    /// Details, in the words of `--cache-from` and `--cache-to`.
+    /// Raw `--cache-from` or `--cache-to` attributes.
     pub attributes: BTreeMap<String, String>,
 }
 
@@ -120,28 +124,28 @@ impl fmt::Debug for Cache {
     }
 }
 
-/// The network of steps that don't choose one.
+/// The network of steps that do not specify `RUN --network`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Network {
-    /// One of the builder's.
+    /// The builder's default network.
     #[default]
     Default,
-    /// The host's.
+    /// The host's network namespace.
     Host,
-    /// None.
+    /// No network access.
     None,
 }
 
-/// A question about a Dockerfile.
+/// A request to analyze a Dockerfile instead of building it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Subrequest {
-    /// What is weak in it: `--check`, `--call=lint`.
+    /// Run the lint checks (`--check` or `--call=lint`).
     Lint,
-    /// Arguments, secrets and mounts of a target: `--call=outline`.
+    /// List a target's arguments, secrets and mounts (`--call=outline`).
     Outline,
-    /// Its targets: `--call=targets`.
+    /// List the build targets (`--call=targets`).
     Targets,
-    /// Which questions there are: `--call=subrequests.describe`.
+    /// List the supported subrequests (`--call=subrequests.describe`).
     Describe,
 }
 

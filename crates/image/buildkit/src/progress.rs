@@ -1,8 +1,9 @@
-//! Progress carries the news of one build from its builder to the clients that watch it.
+//! Delivers a build's progress events to its watchers.
 //!
-//! Each client that watches has a queue. A builder never waits when it tells news; before it reads more of a process's output it
-//! may ask for [`Progress::wait_for_capacity`], and so a slow terminal slows the process, as a pipe does. What is sent regardless is bounded too:
-//! the oldest output is lost then, and the client reads that it is.
+//! Each watcher has its own queue, and sending never blocks. For backpressure, a builder can await
+//! [`Progress::wait_for_capacity`] before reading more process output, so that a slow terminal slows the
+//! process as a pipe would. If a queue still overflows, its process output is dropped and replaced with a
+//! notice.
 
 use gantry_model::build::{Event, Output, Step};
 use jiff::Timestamp;
@@ -13,51 +14,52 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// Queued bytes from which on a builder should pause.
+/// Queue size at which the builder should stop reading process output.
 const BACKPRESSURE_BYTES: usize = 1 << 20;
-/// Queued bytes from which on output is thrown away.
+/// Queue size above which process output is dropped.
 const MAX_QUEUED_BYTES: usize = 8 << 20;
-/// So many bytes of a build's news are kept after it, beside its steps.
+/// Maximum size of the events kept for the history, excluding step states.
 const MAX_RETAINED_BYTES: usize = 2 << 20;
-/// Bytes that a client gets in one message; old clients take 4 MiB.
+/// Maximum size of the events in one message. Older clients reject messages over 4 MiB.
 const MAX_BATCH_BYTES: usize = 512 << 10;
-/// How long news waits for more, so that they share a message.
+/// Time to wait for further events before sending a batch.
 const BATCH_DELAY: Duration = Duration::from_millis(15);
-/// What an event costs beside its text.
+/// Estimated size of an event in bytes, excluding its payload.
 const EVENT_OVERHEAD: usize = 200;
-/// How far back a transfer's last word is looked for, to replace it.
+/// Number of queued events searched for an earlier update of the same transfer to replace.
 const COALESCE_WINDOW: usize = 64;
 
-/// Each may have much in its queue.
+/// Maximum number of watchers per build, which bounds queue memory.
 const MAX_READERS: usize = 8;
 
-/// What a client reads in place of output that was thrown away.
-const OUTPUT_DROPPED_NOTICE: &[u8] = b"\n[output is missing here: it came faster than it was read]\n";
-/// What stands in place of the beginning of a long build's output.
-const OUTPUT_TRUNCATED_NOTICE: &[u8] = b"[earlier output of this build is not kept]\n";
+/// Replaces output dropped from a full queue.
+const OUTPUT_DROPPED_NOTICE: &[u8] =
+    b"\n[output dropped: it was produced faster than the client could read it]\n";
+/// Replaces the oldest output in the history of a verbose build.
+const OUTPUT_TRUNCATED_NOTICE: &[u8] = b"[earlier output of this build was truncated]\n";
 
-/// The error of a step that was stopped. Clients print CANCELED in place of ERROR when a step's error ends so.
+/// The error message of a canceled step. Clients print CANCELED instead of ERROR for errors with this suffix.
 pub const CANCELED: &str = "context canceled";
 
-/// Where a builder tells what happens in one build.
+/// The sink for one build's progress events.
 #[derive(Clone, Default)]
 pub struct Progress(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
     state: Mutex<State>,
-    /// Clients have taken something.
+    /// Notified when a watcher consumes events or disconnects.
     emptied: Notify,
     closed: CancellationToken,
 }
 
 #[derive(Default)]
 struct State {
-    /// The last word on each step.
+    /// Latest state of each step.
     steps: Vec<Step>,
-    /// Everything from the beginning on, for those who come next.
+    /// All events so far, for replay to new watchers.
     early: Queue,
-    /// Whether that has become too much, and was thrown away.
+    /// Whether `early` grew too large and was discarded.
     is_late: bool,
     readers: Vec<(u64, Queue)>,
     next_reader: u64,
@@ -71,7 +73,7 @@ struct Queue {
 }
 
 impl Progress {
-    /// Tells something. A step or a transfer is told again whenever it changes.
+    /// Publishes an event without blocking. Send a step or transfer again whenever its state changes.
     pub fn send(&self, event: Event) {
         let mut state = self.0.lock();
         if let Event::Step(step) = &event {
@@ -89,7 +91,8 @@ impl Progress {
         }
     }
 
-    /// Waits until those who watch have read most of what they were told. A builder asks before it reads more of a process's output.
+    /// Waits until every watcher's queue is below the backpressure threshold. Call this before reading more
+    /// process output.
     pub async fn wait_for_capacity(&self) {
         loop {
             let emptied = self.0.emptied.notified();
@@ -100,7 +103,7 @@ impl Progress {
         }
     }
 
-    /// Ends the news. Steps that have begun and not ended count as stopped.
+    /// Closes the stream and marks all running steps as canceled.
     pub(crate) fn close(&self, now: Timestamp) {
         let begun = |step: &&Step| step.started.is_some() && step.completed.is_none();
         let open: Vec<Step> = self.0.lock().steps.iter().filter(begun).cloned().collect();
@@ -110,17 +113,20 @@ impl Progress {
         self.0.closed.cancel();
     }
 
-    /// The last word on each step.
+    /// Returns the latest state of each step.
     pub(crate) fn steps(&self) -> Vec<Step> {
         self.0.lock().steps.clone()
     }
 
-    /// Whether the beginning is forgotten.
+    /// Returns whether the replay buffer has been discarded.
     pub(crate) fn is_late(&self) -> bool {
         self.0.lock().is_late
     }
 
-    /// Begins to watch. Whoever comes early is told everything, others how the steps stand and what follows. `None` when too many watch.
+    /// Subscribes to the build's events. Returns `None` if there are too many watchers.
+    ///
+    /// Past events are replayed if they are still buffered; otherwise the watcher starts with the current
+    /// state of each step.
     pub fn watch(&self) -> Option<Watcher> {
         let mut state = self.0.lock();
         if state.readers.len() == MAX_READERS {
@@ -141,7 +147,7 @@ impl Progress {
 }
 
 impl State {
-    /// Forgets the beginning when it is long and somebody knows it.
+    /// Discards the replay buffer once it is large and at least one watcher has subscribed.
     fn forget(&mut self) {
         if self.early.cost > BACKPRESSURE_BYTES && self.next_reader > 0 {
             self.early = Queue::default();
@@ -185,7 +191,7 @@ impl Queue {
         }
     }
 
-    /// Throws the output away, and says so in its place.
+    /// Replaces all queued process output with a notice.
     fn shed(&mut self) {
         let mut last = None;
         self.events.retain(|event| {
@@ -229,7 +235,7 @@ fn cost(event: &Event) -> usize {
         }
 }
 
-/// One who watches a build: a client, or the history.
+/// A subscription to a build's events, held by a client or the history recorder.
 pub struct Watcher {
     shared: Arc<Shared>,
     id: u64,
@@ -237,7 +243,7 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// The next news; `None` after the last.
+    /// Returns the next batch of events, or `None` at the end of the stream.
     pub async fn next(&mut self) -> Option<Vec<Event>> {
         loop {
             let ended = self.shared.closed.is_cancelled();
@@ -257,7 +263,7 @@ impl Watcher {
         }
     }
 
-    /// Reads all news. Gives the last word on each step, and the end of the rest.
+    /// Drains the stream and returns the final state of each step, followed by the most recent other events.
     pub(crate) async fn summary(mut self) -> Vec<Event> {
         let (mut kept, mut size, mut lost) = (VecDeque::new(), 0, None);
         while let Some(events) = self.next().await {

@@ -1,34 +1,34 @@
-//! A registry holds things by the id that a client chose for them. Whoever needs one that is not there yet waits for it.
+//! A map keyed by client-assigned IDs, whose lookups can wait for an entry to appear.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long a thing is waited for. BuildKit waits as long for a session.
+/// Maximum time to wait for an entry. Matches BuildKit's session timeout.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// More things at a time are a mistake or an attack.
+/// Maximum number of entries, which guards against faulty or malicious clients.
 const MAX_ENTRIES: usize = 4096;
 
-/// Longer ids are refused; clients use 25 letters or a UUID.
+/// Maximum ID length in bytes. Clients use 25 characters or a UUID.
 const MAX_ID_LEN: usize = 256;
 
-/// Why a thing was not taken in.
+/// An error from registering a session, build or upload.
 #[derive(Debug, Clone, Copy, thiserror::Error, PartialEq, Eq)]
 pub enum RegisterError {
-    /// An id is needed to find it again.
-    #[error("its id is empty or longer than 256 bytes")]
+    /// The ID is empty or too long.
+    #[error("the ID is empty or longer than 256 bytes")]
     Id,
-    /// Another one has this id.
-    #[error("its id is in use")]
+    /// The ID is already registered.
+    #[error("the ID is already in use")]
     InUse,
-    /// There are too many.
-    #[error("there are 4096 already")]
+    /// The maximum number of entries is reached.
+    #[error("the limit of 4096 active entries is reached")]
     Full,
 }
 
-/// The things that are there now.
+/// The active entries, by ID.
 pub(crate) struct Registry<T>(watch::Sender<HashMap<String, T>>);
 
 impl<T> Default for Registry<T> {
@@ -38,7 +38,7 @@ impl<T> Default for Registry<T> {
 }
 
 impl<T: Clone> Registry<T> {
-    /// Takes a thing in until the entry is dropped.
+    /// Registers a value until the returned guard is dropped.
     pub(crate) fn add(self: &Arc<Self>, id: &str, thing: T) -> Result<Entry<T>, RegisterError> {
         if id.is_empty() || id.len() > MAX_ID_LEN {
             return Err(RegisterError::Id);
@@ -58,12 +58,12 @@ impl<T: Clone> Registry<T> {
         outcome.map(|()| Entry { registry: Arc::clone(self), id: id.to_owned() })
     }
 
-    /// The thing with this id, if it is there.
+    /// Returns the value for `id` without waiting.
     pub(crate) fn get(&self, id: &str) -> Option<T> {
         self.0.borrow().get(id).cloned()
     }
 
-    /// The thing with this id. Waits for it for [`WAIT_TIMEOUT`].
+    /// Returns the value for `id`, waiting up to [`WAIT_TIMEOUT`] for it to be registered.
     pub(crate) async fn wait(&self, id: &str) -> Option<T> {
         self.wait_for(id, WAIT_TIMEOUT).await
     }
@@ -75,7 +75,7 @@ impl<T: Clone> Registry<T> {
     }
 }
 
-/// A thing's place in its registry, which it leaves when this is dropped.
+/// A guard that unregisters its value on drop.
 pub(crate) struct Entry<T> {
     registry: Arc<Registry<T>>,
     id: String,

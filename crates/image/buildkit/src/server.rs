@@ -1,8 +1,9 @@
-//! The server answers connections that were upgraded on `/grpc`: it brings the calls of each build together and asks the backend.
+//! The gRPC server behind `/grpc`, which correlates the calls of each build and drives the backend.
 //!
-//! A client's calls for one build come on their own and in any order; those that come before `Control/Solve` wait for it by the
-//! build's id. `Control/Solve` owns the build: it waits until the client has returned a result, has it exported, and answers last. If
-//! that call breaks off, the build is stopped. Work of the backend runs in tasks of its own, so that it can end in order.
+//! The calls of a build arrive independently and in any order; those that precede `Control/Solve` wait for it
+//! by build ID. `Control/Solve` owns the build: it waits for the client to return a result, exports it, and
+//! responds last. Aborting that call cancels the build. Backend work runs in separate tasks so that it can
+//! shut down gracefully.
 
 mod bridge;
 mod control;
@@ -31,7 +32,7 @@ use tonic::service::Routes;
 
 const WINDOW_SIZE: u32 = 8 << 20;
 
-/// A builder for BuildKit's clients. Copies are the same server.
+/// A BuildKit protocol server. Clones share the same state.
 pub struct Server<B: Backend>(Arc<Shared<B>>);
 
 struct Shared<B: Backend> {
@@ -39,11 +40,11 @@ struct Shared<B: Backend> {
     space: Arc<Namespace<B::Output>>,
 }
 
-/// The sessions, builds and results that clients can name. Clients of different spaces know nothing of each other.
+/// A scope for session, build and result IDs. Clients in different namespaces are isolated from each other.
 pub struct Namespace<O> {
     sessions: Sessions,
     builds: Arc<Registry<Arc<RunningBuild<O>>>>,
-    /// Builds that wait for a request with their context.
+    /// Builds waiting for their context to be uploaded.
     uploads: Arc<Registry<mpsc::Sender<Archive>>>,
     results: Results<O>,
     tasks: TaskTracker,
@@ -58,7 +59,7 @@ impl<O> Default for Namespace<O> {
 }
 
 impl<O> Namespace<O> {
-    /// Stops all builds, and ends when their backends have stopped.
+    /// Cancels all builds and waits for them to stop.
     pub async fn stop(&self) {
         self.stop.cancel();
         self.tasks.close();
@@ -73,33 +74,34 @@ impl<B: Backend> Clone for Server<B> {
 }
 
 impl<B: Backend> Server<B> {
-    /// A server for this backend, with a space of its own.
+    /// Creates a server with its own namespace.
     pub fn new(backend: B) -> Server<B> {
         Server::within(Arc::default(), backend)
     }
 
-    /// A server whose clients meet those of other servers in a space. So each connection can have a backend of its own.
+    /// Creates a server in a shared namespace, which allows a separate backend per connection.
     pub fn within(space: Arc<Namespace<B::Output>>, backend: B) -> Server<B> {
         Server(Arc::new(Shared { backend, space }))
     }
 
-    /// Its backend.
+    /// Returns the backend.
     pub fn backend(&self) -> &B {
         &self.0.backend
     }
 
-    /// Its space.
+    /// Returns the server's namespace.
     pub fn space(&self) -> &Namespace<B::Output> {
         &self.0.space
     }
 
-    /// The sessions that builds find their clients in. Connections that were upgraded on `/session` go there.
+    /// Returns the session registry, which serves connections upgraded on `/session`.
     pub fn sessions(&self) -> &Sessions {
         &self.0.space.sessions
     }
 
-    /// Serves a connection that was upgraded on `/grpc`, until it ends. How it ends says nothing: clients open some only to see whether
-    /// they can, and just close them.
+    /// Serves a connection upgraded on `/grpc` until it closes.
+    ///
+    /// Connection errors are only logged, because clients routinely open probe connections and drop them.
     pub async fn serve(&self, connection: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) {
         let routes =
             Routes::new(ControlServer::new(self.clone())).add_service(LlbBridgeServer::new(self.clone()));
@@ -113,7 +115,7 @@ impl<B: Backend> Server<B> {
             .serve_connection(TokioIo::new(connection), TowerToHyperService::new(routes.prepare()))
             .await;
         if let Err(error) = served {
-            tracing::trace!(error = %gantry_model::error::chain(&error), "a client's connection broke");
+            tracing::trace!(error = %gantry_model::error::chain(&error), "BuildKit client connection failed");
         }
     }
 }

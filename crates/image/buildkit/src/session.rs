@@ -1,6 +1,7 @@
-//! A session is what a client offers to its builds: directories, secrets, registry logins, an ssh agent, places for results.
+//! Client sessions, which provide directories, secrets, registry credentials, SSH agents and output
+//! destinations.
 //!
-//! The connection runs backwards: the client asked for it, but this side makes the calls.
+//! The roles are reversed on this connection: the client opens it, but the daemon makes the gRPC calls.
 
 mod agent;
 mod blob;
@@ -41,59 +42,59 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-/// The text of a client's error is cut here.
+/// Maximum number of characters kept from a client's error message.
 const MAX_ERROR_LEN: usize = 2000;
 
-/// Why something that needs a client's session failed.
+/// An error from a session operation.
 #[derive(Debug, thiserror::Error)]
 pub enum SessionError {
-    /// The client never opened it, or has gone.
-    #[error("session {0:?}: its client is not connected")]
+    /// The session was never opened or has closed.
+    #[error("session {0:?} is not connected")]
     Missing(String),
-    /// It can't be taken in.
-    #[error("take in session {id:?}")]
+    /// The session could not be registered.
+    #[error("failed to register session {id:?}")]
     Refused {
-        /// The session.
+        /// Session ID.
         id: String,
-        /// Why.
+        /// The reason for the rejection.
         source: RegisterError,
     },
-    /// The other side speaks no HTTP/2.
-    #[error("begin to speak with the client of session {id:?}")]
+    /// The HTTP/2 handshake failed.
+    #[error("HTTP/2 handshake failed for session {id:?}")]
     Handshake {
-        /// The session.
+        /// Session ID.
         id: String,
-        /// Why.
+        /// The underlying HTTP error.
         source: hyper::Error,
     },
-    /// The client can't or will not do it.
-    #[error("{operation}: the client says: {message}")]
+    /// The client returned an error or does not support the method.
+    #[error("failed to {operation}: client error: {message}")]
     Client {
-        /// What was asked.
+        /// The operation that failed.
         operation: String,
-        /// Its answer.
+        /// The client's error message.
         message: String,
     },
-    /// The connection ended.
-    #[error("{operation}: the client has gone")]
+    /// The connection was lost.
+    #[error("failed to {operation}: the client disconnected")]
     Gone {
-        /// What was asked.
+        /// The operation that failed.
         operation: String,
     },
-    /// The client sends what it must not.
-    #[error("{operation}")]
+    /// The client violated the protocol.
+    #[error("failed to {operation}")]
     Violation {
-        /// What was asked.
+        /// The operation that failed.
         operation: String,
-        /// What is wrong.
+        /// The protocol violation.
         source: Violation,
     },
-    /// This side can't read what it sends, or can't store what it gets.
-    #[error("{operation}")]
+    /// Reading or storing data failed on the daemon's side.
+    #[error("failed to {operation}")]
     Local {
-        /// What was asked.
+        /// The operation that failed.
         operation: String,
-        /// Why.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
@@ -101,7 +102,7 @@ pub enum SessionError {
 impl SessionError {
     fn from_status(operation: &str, status: &Status) -> SessionError {
         let operation = operation.to_owned();
-        // Only errors that arose on this side have a source: the connection's.
+        // Only locally generated transport errors have a source.
         if std::error::Error::source(status).is_some() {
             return SessionError::Gone { operation };
         }
@@ -109,12 +110,17 @@ impl SessionError {
     }
 }
 
-/// The sessions of all clients.
+/// The registry of connected sessions.
 #[derive(Clone, Default)]
 pub struct Sessions(Arc<Registry<Session>>);
 
 impl Sessions {
-    /// Serves a connection that was upgraded on `/session`, until it ends. Its session can be used meanwhile.
+    /// Registers the session of a connection upgraded on `/session` and drives it until it closes.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SessionError::Handshake`] if the HTTP/2 handshake fails, or [`SessionError::Refused`] if the
+    /// ID is invalid or in use, or there are too many sessions.
     pub async fn serve(
         &self,
         connection: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -132,14 +138,19 @@ impl Sessions {
             Ok(entry) => entry,
             Err(source) => return Err(SessionError::Refused { id, source }),
         };
-        // How a connection ends says nothing: clients just close it.
+        // Ignore errors: clients routinely drop the connection.
         let _ = driver.await;
         Ok(())
     }
 
-    /// The session with this id. It may come later than the build that wants it, so it is waited for, 5 seconds at most.
+    /// Returns the session with this ID, waiting up to 5 seconds because it may connect after its build
+    /// starts.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SessionError::Missing`] if `id` is empty or the wait times out.
     pub async fn wait(&self, id: &str) -> Result<Session, SessionError> {
-        // No session has an empty id.
+        // An empty ID can never be registered, so do not wait for it.
         let found = if id.is_empty() { None } else { self.0.wait(id).await };
         found.ok_or_else(|| SessionError::Missing(id.chars().take(100).collect()))
     }
@@ -156,17 +167,17 @@ struct Inner {
 }
 
 impl Session {
-    /// The id that the client chose.
+    /// Returns the client-assigned session ID.
     pub fn id(&self) -> &str {
         &self.0.offer.id
     }
 
-    /// The same for each build of one folder on one machine, so that its files can be kept for the next time.
+    /// Returns a key for caching the context, stable across builds of one directory on one machine.
     pub fn shared_key(&self) -> &str {
         &self.0.offer.shared_key
     }
 
-    /// Ends when the client has gone.
+    /// Waits until the client disconnects.
     pub async fn ended(&self) {
         self.0.ended.cancelled().await;
     }

@@ -1,31 +1,31 @@
-//! A source is files behind a URL. Clients name one by a small build graph, and then read its files or build from them.
+//! Remote sources, which clients describe as a small LLB graph and then read or build from.
 //!
-//! buildx looks for a policy beside a remote Dockerfile in this way, and `bake` reads a remote definition.
+//! buildx uses them to look for a policy next to a remote Dockerfile, and Bake to read a remote definition.
 
 use crate::failure::Failure;
 use crate::proto::pb::{FileActionCopy, SourceOp};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// Options of a git source, each with its name in the query of a URL.
+/// Maps LLB Git attributes to URL query parameters.
 const GIT_OPTIONS: [(&str, &str); 3] =
     [("git.checksum", "checksum"), ("git.keepgitdir", "keep-git-dir"), ("git.mtime", "mtime")];
 
-/// Files behind a URL. The URL may have a password in it, so this can't be printed.
+/// A remote source. Must not be logged, because its URL may contain credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Source {
-    /// What `docker build URL` takes as its context: a git repository, or an archive that is unpacked.
+    /// A context URL as in `docker build URL`: a Git repository or an archive to unpack.
     Context(String),
-    /// One file as the server has it.
+    /// A single file, downloaded without unpacking.
     File {
-        /// Where it is.
+        /// Download URL.
         url: String,
-        /// What the client calls it.
+        /// File name chosen by the client.
         name: String,
     },
 }
 
 impl Source {
-    /// Reads the source of a graph, and the copies that follow it.
+    /// Interprets a graph's source operation and the copies that follow it.
     pub(crate) fn read(source: &SourceOp, copies: &[FileActionCopy]) -> Result<Source, Failure> {
         if source.identifier.starts_with("git://") {
             return Ok(Source::Context(repository(source, copies)));
@@ -35,17 +35,20 @@ impl Source {
         match (name, copies) {
             (Some(name), []) => Ok(Source::File { url, name: name.clone() }),
             (Some(_), [copy]) if copy.unpacks => Ok(Source::Context(url)),
-            (Some(_), _) => Err(Failure::unsupported("a folder within a remote archive can't be a context")),
-            (None, _) => Err(Failure::unsupported("a source must be a git repository or a file behind HTTP")),
+            (Some(_), _) => {
+                Err(Failure::unsupported("a subdirectory of a remote archive cannot be used as a context"))
+            }
+            (None, _) => Err(Failure::unsupported("a source must be a git repository or an HTTP URL")),
         }
     }
 }
 
-/// The URL of a git source. Each copy enters a folder.
+/// Builds the context URL of a Git source. Each copy selects a subdirectory.
 fn repository(source: &SourceOp, copies: &[FileActionCopy]) -> String {
     let (bare, fragment) = source.identifier.split_once('#').unwrap_or((&source.identifier, ""));
     let remote = source.attrs.get("git.fullurl").map_or(bare, String::as_str);
-    // Over HTTP, only this end tells a repository from an archive. Repositories of GitHub may be named without it.
+    // Over HTTP, only the `.git` suffix distinguishes a repository from an archive, but GitHub URLs may omit
+    // it.
     let end = if remote.starts_with("http") && !remote.ends_with(".git") { ".git" } else { "" };
     let options = GIT_OPTIONS.iter().filter_map(|(attribute, name)| {
         Some(format!("{name}={}", utf8_percent_encode(source.attrs.get(*attribute)?, NON_ALPHANUMERIC)))

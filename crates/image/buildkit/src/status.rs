@@ -1,4 +1,4 @@
-//! A status message is what BuildKit's clients read of a build's progress.
+//! Converts progress events to BuildKit status messages.
 
 use crate::proto::gantry::buildkit::Moment;
 use crate::proto::moby::buildkit::v1::{StatusResponse, Vertex, VertexLog, VertexStatus, VertexWarning};
@@ -6,9 +6,9 @@ use crate::proto::pb::{Position, Range, SourceInfo};
 use gantry_model::build::{Event, Output, Step, Transfer, Warning};
 use jiff::Timestamp;
 
-/// A moment as protobuf has it.
+/// Converts a timestamp to its protobuf form.
 pub(crate) fn moment(time: Timestamp) -> Moment {
-    // Protobuf wants nanoseconds that count forward from the second, in times before 1970 too.
+    // Protobuf requires nonnegative nanoseconds, even before 1970.
     let nanoseconds = time.as_nanosecond();
     let second = nanoseconds.div_euclid(1_000_000_000);
     Moment {
@@ -17,13 +17,13 @@ pub(crate) fn moment(time: Timestamp) -> Moment {
     }
 }
 
-/// Lines of a file, from 1.
+/// Converts an inclusive, 1-based line range to its protobuf form.
 pub(crate) fn range((first, last): (u32, u32)) -> Range {
     let position = |line: u32| Position { line: i32::try_from(line).unwrap_or(i32::MAX), character: 0 };
     Range { start: Some(position(first)), end: Some(position(last)) }
 }
 
-/// Puts news into one message.
+/// Combines events into one status message.
 pub(crate) fn message(events: Vec<Event>) -> StatusResponse {
     let mut message = StatusResponse::default();
     for event in events {

@@ -1,4 +1,4 @@
-//! Whole exchanges over connections in memory: a small client that calls as stock clients do, and the mock that they are tried with.
+//! Protocol tests that connect a minimal client to the mock backend in memory.
 
 #[path = "../examples/mock/backend.rs"]
 mod backend;

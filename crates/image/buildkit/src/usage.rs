@@ -1,51 +1,52 @@
-//! Usage is what a part of the build cache takes up on the disk; pruning removes such parts.
+//! Types for build cache disk usage and pruning.
 
 use crate::proto::moby::buildkit::v1::{PruneRequest, UsageRecord};
 use crate::status::moment;
 use jiff::Timestamp;
 use std::time::Duration;
 
-/// One part of the build cache.
+/// The disk usage record of a build cache entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Usage {
-    /// Its identity.
+    /// Unique ID of the entry.
     pub id: String,
-    /// Parts that it builds upon.
+    /// IDs of the entries that this one builds on.
     pub parents: Vec<String>,
-    /// BuildKit's word for what it is: `regular`, `source.local`, `exec.cachemount`, `internal`, `frontend`, `source.git.checkout`.
+    /// BuildKit record type: `regular`, `source.local`, `exec.cachemount`, `internal`, `frontend` or
+    /// `source.git.checkout`.
     pub kind: String,
-    /// What it holds, for people.
+    /// Human-readable description.
     pub description: String,
-    /// Bytes.
+    /// Size in bytes.
     pub size: u64,
-    /// Whether it can still change.
+    /// Whether the content can change.
     pub mutable: bool,
-    /// Whether a build uses it now.
+    /// Whether a running build is using the entry.
     pub in_use: bool,
-    /// Whether images have it too, so that removing it frees nothing.
+    /// Whether an image shares the files, in which case pruning frees no space.
     pub shared: bool,
-    /// How often it was used.
+    /// Number of times the entry was used.
     pub uses: u64,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
-    /// When it was last used.
+    /// Time of last use, if any.
     pub last_used: Option<Timestamp>,
 }
 
-/// What to remove of the build cache.
+/// A request to prune the build cache.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Prune {
-    /// Conditions in BuildKit's words: `type==exec.cachemount`, `until=24h`.
+    /// Filters in BuildKit syntax, such as `type==exec.cachemount` or `until=24h`.
     pub filters: Vec<String>,
-    /// Also what images or BuildKit itself need.
+    /// Whether to include internal entries and those shared with images.
     pub all: bool,
-    /// Nothing that was used since.
+    /// Entries used within this period are kept.
     pub keep: Duration,
-    /// Bytes that may stay whatever else is asked.
+    /// Bytes that may be kept regardless of the other limits.
     pub reserved_space: u64,
-    /// Bytes that may stay at most; 0: no such limit.
+    /// Maximum number of bytes to keep, or 0 if unset.
     pub max_used_space: u64,
-    /// Bytes that should be free on the disk afterwards; 0: no such wish.
+    /// Target amount of free disk space in bytes, or 0 if unset.
     pub min_free_space: u64,
 }
 

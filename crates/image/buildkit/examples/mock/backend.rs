@@ -1,4 +1,5 @@
-//! A builder that builds nothing: it receives the context, goes through the lines of the Dockerfile, and hands the context back.
+//! A mock backend that receives the context, reports each Dockerfile line as a step, and exports the context
+//! unchanged.
 
 use super::step;
 use bytes::Bytes;
@@ -43,14 +44,14 @@ impl Receiver for Files {
     }
 }
 
-/// Sorts as clients walk: part by part.
+/// Returns a key that sorts paths by component, matching the order in which clients send them.
 fn key(entry: &Entry) -> Vec<Vec<u8>> {
     let parts = entry.path.components().map(|part| part.as_os_str().as_encoded_bytes().to_vec());
     parts.collect()
 }
 
 impl Files {
-    /// The content of a file at the top.
+    /// Returns the content of a top-level file.
     pub fn text(&self, name: &str) -> Option<String> {
         let content = &self.0.get(&vec![name.as_bytes().to_vec()])?.1;
         Some(String::from_utf8_lossy(content).into_owned())
@@ -76,7 +77,7 @@ impl Tree for FileSender {
     }
 }
 
-/// What a solve gives: the Dockerfile's lines, and the context once it is there.
+/// The output of a solve: the Dockerfile and the received context.
 pub struct Plan {
     pub dockerfile: String,
     pub text: String,
@@ -84,14 +85,14 @@ pub struct Plan {
     pub inputs: Vec<String>,
 }
 
-/// The builder.
+/// The mock backend.
 #[derive(Default)]
 pub struct Mock {
     records: Mutex<Vec<Record>>,
     news: Arc<Mutex<BTreeMap<String, Vec<Event>>>>,
 }
 
-/// Tells a step with its beginning and end around some work.
+/// Runs `work` as a step, reporting its start and completion.
 pub async fn told<T>(
     build: &Build,
     name: &str,
@@ -310,7 +311,7 @@ impl Backend for Mock {
     }
 }
 
-/// An answer in JSON without more.
+/// Wraps JSON in a minimal subrequest report.
 pub fn report(question: Subrequest, json: serde_json::Value) -> Report {
     Report {
         json: json.to_string(),

@@ -1,6 +1,7 @@
-//! A daemon that knows only what `docker build` needs, to try this crate with stock clients:
+//! A minimal daemon for trying this crate with stock Docker clients.
 //!
-//! `cargo run -p gantry-buildkit --example mock /tmp/mock.sock`, then `docker -H unix:///tmp/mock.sock build .`
+//! Run `cargo run -p gantry-buildkit --example mock /tmp/mock.sock`, then
+//! `docker -H unix:///tmp/mock.sock build .`
 
 mod backend;
 mod step;

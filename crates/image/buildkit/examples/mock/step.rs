@@ -1,4 +1,4 @@
-//! A line of the mock's Dockerfile. `RUN` knows a few words that show what a session can do.
+//! Steps of the mock backend. `RUN` supports a few commands that exercise session features.
 
 use super::backend::{Plan, report, told};
 use gantry_buildkit::options::Subrequest;
@@ -11,7 +11,7 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-/// Answers `--check` and `--call`.
+/// Handles `--check` and `--call`.
 pub fn answer(question: Subrequest, plan: &Plan) -> Report {
     let warning = json!({
         "ruleName": "MaintainerDeprecated",
@@ -40,7 +40,7 @@ fn excerpt(plan: &Plan, line: u32) -> Excerpt {
     Excerpt { file: plan.dockerfile.clone(), text: plan.text.as_str().into(), lines: vec![(line, line)] }
 }
 
-/// Finds what the mock calls a syntax error.
+/// Reports a syntax error for any line that starts with `FOO`.
 pub fn check(plan: &Plan) -> Result<(), Failure> {
     for (number, line) in (1..).zip(plan.text.lines()) {
         if line.starts_with("FOO") {
@@ -51,7 +51,7 @@ pub fn check(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs each line.
+/// Runs each Dockerfile line as a step.
 pub async fn run(build: &Build, image: &Image<Plan>) -> Result<(), Failure> {
     let plan = &image.output;
     let platform = image.platform.as_ref().map(|platform| format!("{platform} ")).unwrap_or_default();
@@ -132,7 +132,7 @@ async fn command_output(
         "ssh" => {
             session.check_agent("default").await.map_err(|error| Failure::from_error(&error))?;
             let (mut program, connection) = tokio::io::duplex(4096);
-            // The agent protocol's request for a list of keys: a length of 1, then its number.
+            // SSH_AGENTC_REQUEST_IDENTITIES: length 1, message type 11.
             let ask = async move {
                 program.write_all(&[0, 0, 0, 1, 11]).await?;
                 let mut answer = [0; 5];

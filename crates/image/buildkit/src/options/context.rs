@@ -1,29 +1,29 @@
-//! A context is where a build takes files or an image from.
+//! Locations of build contexts.
 
 use std::fmt;
 
-/// The address of what the client was given on its standard input, up to the path.
+/// URL prefix of contexts that the client reads from its stdin.
 pub(crate) const UPLOAD_URL_PREFIX: &str = "http://buildkit-session/";
 
-/// Where files or an image come from.
+/// The location of a main or named context.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Context {
-    /// A directory of the client's session, by its name there.
+    /// A named directory in the client's session.
     Directory(String),
     /// An archive from the client's standard input ([`crate::session::Session::upload`]).
     Upload(String),
     /// The result of another build ([`crate::Request::inputs`]).
     Input(String),
-    /// An image.
+    /// An image reference.
     Image(String),
-    /// An image in a folder of the client: `NAME@DIGEST`, in [`crate::session::Store::Layout`].
+    /// An image in an OCI layout on the client, as `NAME@DIGEST`; see [`crate::session::Store::Layout`].
     Layout(String),
-    /// An archive or a git repository, by its address. It may have a password in it, which is not printed.
+    /// The URL of an archive or Git repository. `Debug` removes any credentials.
     Remote(String),
 }
 
 impl Context {
-    /// Reads the value of `context` or `context:NAME`.
+    /// Parses the value of the `context` or `context:NAME` attribute.
     pub(super) fn read(text: &str) -> Context {
         type Constructor = fn(String) -> Context;
         let forms: [(&str, Constructor); 5] = [

@@ -1,11 +1,11 @@
-//! Reading options: each has a name of BuildKit's Dockerfile front end.
+//! Parses the attributes of BuildKit's Dockerfile frontend.
 
 use super::{Cache, CacheUse, Context, Network, Options, Subrequest};
 use gantry_model::platform::Platform;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// An option with a value that it can't have.
+/// A frontend attribute with an invalid value.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 #[error("build option {name}: {value:?} is not {wanted}")]
 pub struct InvalidOption {
@@ -19,7 +19,7 @@ pub struct InvalidOption {
 enum Expected {
     #[error("a number of bytes")]
     Bytes,
-    #[error("a whole number")]
+    #[error("an integer")]
     Integer,
     #[error("a list of platforms such as linux/amd64,linux/arm64")]
     Platforms,
@@ -31,11 +31,11 @@ enum Expected {
     Network,
     #[error("a list of limits such as nofile=1024:2048")]
     Ulimits,
-    #[error("a question that this builder answers: lint, outline or targets")]
+    #[error("a supported subrequest (lint, outline or targets)")]
     Subrequest,
 }
 
-/// A cache as the client writes it in `cache-imports`.
+/// An element of the JSON array in `cache-imports`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct CacheImport {
@@ -45,7 +45,12 @@ struct CacheImport {
 }
 
 impl Options {
-    /// Reads what the client sent. Names that mean nothing here are passed over, as clients send some for other front ends.
+    /// Parses frontend attributes. Unknown names are ignored, because clients also send attributes meant for
+    /// other frontends.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidOption`] if a known attribute has a malformed value.
     pub fn read(attributes: &BTreeMap<String, String>) -> Result<Options, InvalidOption> {
         let mut options = Options::default();
         for (name, value) in attributes {

@@ -1,6 +1,7 @@
-//! `moby.buildkit.v1.frontend.LLBBridge`: what clients ask within one build.
+//! The `moby.buildkit.v1.frontend.LLBBridge` service, whose calls belong to one build.
 //!
-//! A client plays BuildKit's front end: it has a Dockerfile solved, may look at the result, and returns it to be exported.
+//! The client acts as a BuildKit frontend: it solves a Dockerfile, optionally inspects the result, and
+//! returns it for export.
 
 use super::running_build::{RunningBuild, SolveResult};
 use super::{Server, control, results};
@@ -24,13 +25,13 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
-/// Names the build that a call belongs to.
+/// Header that identifies the build a call belongs to.
 const BUILD_ID_HEADER: &str = "buildkit-controlapi-buildid";
 
-/// The most that a client reads of a file in one call. Definitions and policies are far smaller.
+/// Maximum number of bytes per `ReadFile` call. Bake definitions and policy files are far smaller.
 const MAX_READ_SIZE: u64 = 16 << 20;
 
-/// What clients ask for before they use it, of the front end.
+/// Advertised frontend capabilities. Clients check them before using a feature.
 const FRONTEND_CAPS: &[&str] = &[
     "solve.base",
     "return",
@@ -48,7 +49,7 @@ const FRONTEND_CAPS: &[&str] = &[
     "statfile",
 ];
 
-/// The same of the graph and the exporters.
+/// Advertised LLB and exporter capabilities.
 const LLB_CAPS: &[&str] = &[
     "source.local",
     "source.local.unique",
@@ -80,20 +81,20 @@ const LLB_CAPS: &[&str] = &[
     "exporter.multiple",
     "exporter.sourcedateepoch",
     "gc.freespacefilter",
-    // Without these, buildx drops such a cache in silence. With them, the backend can say that it has no effect.
+    // Without these, buildx silently drops such caches. Advertising them lets the backend warn that they have
+    // no effect.
     "cache.gha",
     "cache.s3",
 ];
 
 impl<B: Backend> Server<B> {
-    /// The build that a call belongs to.
+    /// Returns the build that a call belongs to, waiting for it to start if necessary.
     async fn running<T>(&self, request: &Request<T>) -> Result<Arc<RunningBuild<B::Output>>, Status> {
         let id = request.metadata().get(BUILD_ID_HEADER).and_then(|id| id.to_str().ok());
-        let id =
-            id.ok_or_else(|| Status::invalid_argument("the call does not say which build it belongs to"))?;
+        let id = id.ok_or_else(|| Status::invalid_argument("missing build ID in the request metadata"))?;
         let running = self.0.space.builds.wait(id).await;
         let running = running.filter(|running| !running.build.stopped().is_cancelled());
-        running.ok_or_else(|| Status::not_found(format!("there is no build {id:?}")))
+        running.ok_or_else(|| Status::not_found(format!("build {id:?} not found")))
     }
 }
 
@@ -155,7 +156,7 @@ impl<B: Backend> LlbBridge for Server<B> {
         Ok(Response::new(InputsResponse { definitions: running.inputs.clone() }))
     }
 
-    /// Clients that lint by themselves tell what they found; ours is told by the backend.
+    /// Ignores client-side lint warnings, because the backend reports its own.
     async fn warn(&self, _: Request<VertexWarning>) -> Result<Response<Empty>, Status> {
         Ok(Response::new(Empty {}))
     }
@@ -171,7 +172,7 @@ impl<B: Backend> LlbBridge for Server<B> {
         let range = request.range.map_or((0, u64::MAX), |range| (number(range.offset), number(range.length)));
         let read = gantry_task::spawn_blocking(move || read(&file, range)).await;
         let read = read.map_err(|error| Status::internal(error.to_string()))?;
-        let data = read.map_err(|error| Failure::new(format!("read {}: {error}", request.path)))?;
+        let data = read.map_err(|error| Failure::new(format!("failed to read {}: {error}", request.path)))?;
         Ok(Response::new(ReadFileResponse { data }))
     }
 
@@ -186,7 +187,7 @@ impl<B: Backend> LlbBridge for Server<B> {
         let StatFileRequest { r#ref, path } = request.into_inner();
         let image = self.0.space.results.get(&r#ref)?;
         let about = self.0.backend.open_file(&image, &path).await?.metadata();
-        let about = about.map_err(|error| Failure::new(format!("stat {path}: {error}")))?;
+        let about = about.map_err(|error| Failure::new(format!("failed to stat {path}: {error}")))?;
         let size = i64::try_from(about.len()).unwrap_or(i64::MAX);
         let stat = Stat { path: path.into_bytes(), mode: about.mode() & 0o777, size, ..Stat::default() };
         Ok(Response::new(StatFileResponse { stat: Some(stat) }))
@@ -202,7 +203,8 @@ fn read(file: &File, (offset, length): (u64, u64)) -> std::io::Result<Vec<u8>> {
     file.read_exact_at(&mut data, offset).map(|()| data)
 }
 
-/// The ids in a result that a client returns. The first build of a client, which only asks for capabilities, has an empty one.
+/// Extracts the nonempty IDs from a returned result. A client's initial capability probe returns an empty
+/// one.
 fn ids(result: Option<Wire>) -> Vec<String> {
     let ids = match result.and_then(|result| result.result) {
         Some(Refs::Ref(one)) => vec![one.id],
@@ -212,7 +214,7 @@ fn ids(result: Option<Wire>) -> Vec<String> {
     ids.into_iter().filter(|id| !id.is_empty()).collect()
 }
 
-/// What a solve gave, as clients read it.
+/// Converts a solve result to its wire format.
 fn wire<O>(solved: SolveResult<O>, several: bool) -> Wire {
     match solved {
         SolveResult::Report(report) => Wire { result: None, metadata: answers(report) },

@@ -1,4 +1,4 @@
-//! `moby.buildkit.v1.Control`: what clients ask of the builder as a whole.
+//! The `moby.buildkit.v1.Control` service: builds, status, sessions, cache and history.
 
 use super::{Server, Shared, tunnel};
 use crate::backend::{Backend, Worker};
@@ -20,7 +20,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Clients look for this label. With it they allow archives with images, several platforms, cache export and direct push.
+/// Worker label that makes clients enable image archives, multi-platform builds, cache export and direct
+/// push.
 const SNAPSHOTTER_LABEL: &str = "org.mobyproject.buildkit.worker.snapshotter";
 const HOST_GATEWAY_LABEL: &str = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
 
@@ -41,7 +42,7 @@ impl<B: Backend> Control for Server<B> {
 
     async fn solve(&self, request: Request<SolveRequest>) -> Result<Response<SolveResponse>, Status> {
         let stopped = self.0.space.stop.child_token();
-        // This call is dropped when the client breaks it off.
+        // Cancel the build if the client aborts the call, which drops this future.
         let _stop = stopped.clone().drop_guard();
         let build = self.0.space.tasks.spawn(Arc::clone(&self.0).build(request.into_inner(), None, stopped));
         let exporter_response = build.await.map_err(|error| Status::internal(error.to_string()))??;
@@ -51,7 +52,7 @@ impl<B: Backend> Control for Server<B> {
     type StatusStream = StatusStream;
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<Self::StatusStream>, Status> {
-        // Clients wait for the head of the answer before they go on, so all waiting is left to the stream.
+        // Clients block until the response headers arrive, so do all waiting inside the stream.
         let news = watch(Arc::clone(&self.0), request.into_inner().r#ref);
         Ok(Response::new(stream::once(news).try_flatten().boxed()))
     }
@@ -84,7 +85,7 @@ impl<B: Backend> Control for Server<B> {
 
     type ListenBuildHistoryStream = BoxStream<'static, Result<BuildHistoryEvent, Status>>;
 
-    /// Tells the records that are there. Clients that would wait for more get an end instead.
+    /// Streams the existing records, then closes the stream even if the client asked to follow updates.
     async fn listen_build_history(
         &self,
         request: Request<BuildHistoryRequest>,
@@ -99,7 +100,7 @@ impl<B: Backend> Control for Server<B> {
     ) -> Result<Response<Empty>, Status> {
         let request = request.into_inner();
         let change = match request {
-            // Records are complete as soon as they are there.
+            // Records need no finalization.
             UpdateBuildHistoryRequest { finalize: true, .. } => return Ok(Response::new(Empty {})),
             UpdateBuildHistoryRequest { delete: true, .. } => Change::Remove,
             UpdateBuildHistoryRequest { pinned: true, .. } => Change::Pin,
@@ -110,18 +111,20 @@ impl<B: Backend> Control for Server<B> {
     }
 }
 
-/// The news of a build that goes on, comes soon, or is in the history.
+/// Streams the progress of a build that is running, about to start, or in the history.
 pub(super) async fn watch<B: Backend>(shared: Arc<Shared<B>>, id: String) -> Result<StatusStream, Status> {
-    // A build stays for some seconds after its end. If it was long, the history knows more of it.
+    // A finished build stays registered for a few seconds. Prefer the history if its replay buffer was
+    // discarded.
     if shared.space.builds.get(&id).is_none_or(|running| running.build.progress().is_late())
         && let Some(events) = shared.backend.replay(&id).await
     {
         return Ok(stream::iter([Ok(status::message(events))]).boxed());
     }
-    let missing = || Status::not_found(format!("there is no build {id:?}"));
+    let missing = || Status::not_found(format!("build {id:?} not found"));
     let running = shared.space.builds.wait(&id).await.ok_or_else(missing)?;
     let watcher = running.build.progress().watch();
-    let watcher = watcher.ok_or_else(|| Status::resource_exhausted("too many clients watch this build"))?;
+    let watcher =
+        watcher.ok_or_else(|| Status::resource_exhausted("too many clients are watching this build"))?;
     Ok(status_stream(watcher).boxed())
 }
 
@@ -132,7 +135,7 @@ fn status_stream(watcher: Watcher) -> impl Stream<Item = Result<StatusResponse, 
     })
 }
 
-/// The worker as clients read it.
+/// Converts worker information to its wire format.
 pub(super) fn worker(worker: Worker) -> WorkerRecord {
     let platform = |platform: gantry_model::platform::Platform| pb::Platform {
         architecture: platform.architecture,

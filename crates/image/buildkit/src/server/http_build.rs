@@ -1,4 +1,4 @@
-//! Builds that are ordered over HTTP: `POST /build?version=2`. Such a client may have a session, but calls nothing on `/grpc`.
+//! Builds started with `POST /build?version=2`. These clients may open a session but do not use `/grpc`.
 
 use super::{Server, control};
 use crate::backend::Backend;
@@ -14,45 +14,45 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// What such a client orders.
+/// The parameters of `POST /build?version=2`.
 pub struct HttpBuildRequest {
-    /// The build's id.
+    /// Build ID.
     pub id: String,
-    /// Id of the client's session.
+    /// Session ID, or empty if the client has no session.
     pub session: String,
-    /// Options under BuildKit's names.
+    /// BuildKit frontend attributes.
     pub options: BTreeMap<String, String>,
     /// Names for the image.
     pub names: Vec<Reference>,
-    /// `--output`: the kind of each exporter, and its attributes. Without one, the result is an image.
+    /// Type and attributes of each `--output`. If empty, the image is stored locally.
     pub outputs: Vec<(String, BTreeMap<String, String>)>,
-    /// Where the context is.
+    /// Location of the build context.
     pub origin: Origin,
 }
 
-/// Where the context of such a build is.
+/// The location of an HTTP build's context.
 pub enum Origin {
-    /// In a directory of the session.
+    /// A directory in the client's session.
     Session,
-    /// Behind this address.
+    /// A remote URL.
     Remote(String),
-    /// In the request itself.
+    /// The request body.
     Body(Archive),
-    /// In a second request ([`Server::upload`]).
+    /// A separate request ([`Server::upload`]).
     Upload,
 }
 
-/// What such a client reads.
+/// An event in the response stream of an HTTP build.
 #[derive(Debug)]
 pub enum HttpBuildEvent {
-    /// A message of the type `moby.buildkit.v1.StatusResponse`.
+    /// An encoded `moby.buildkit.v1.StatusResponse`.
     Status(Vec<u8>),
-    /// The end: what the exporter answered.
+    /// The final event, with the exporter response or the failure.
     End(Result<BTreeMap<String, String>, Failure>),
 }
 
 impl<B: Backend> Server<B> {
-    /// Runs a build. Dropping the stream stops it.
+    /// Starts a build and returns its events. Dropping the stream cancels the build.
     pub fn start_http_build(
         &self,
         direct: HttpBuildRequest,
@@ -101,23 +101,25 @@ impl<B: Backend> Server<B> {
         news.chain(end)
     }
 
-    /// Stops the build with this id, if there is one.
+    /// Cancels the build with this ID, if it exists.
     pub fn cancel(&self, id: &str) {
         if let Some(running) = self.0.space.builds.get(id) {
             running.build.stopped().cancel();
         }
     }
 
-    /// Gives a build its context. Returns whether one with this id has asked for it in time.
+    /// Delivers an uploaded context to build `id`. Returns `false` if no such build requests it before the
+    /// timeout.
     pub async fn upload(&self, id: &str, archive: Archive) -> bool {
         self.0.space.uploads.wait(id).await.is_some_and(|build| build.try_send(archive).is_ok())
     }
 
     async fn await_upload(&self, id: &str) -> Result<Archive, Failure> {
-        let failed = |reason: String| Failure::new(format!("get the context of build {id:?}: {reason}"));
+        let failed =
+            |reason: String| Failure::new(format!("failed to receive the context of build {id:?}: {reason}"));
         let (sender, mut receiver) = mpsc::channel(1);
         let _entry = self.0.space.uploads.add(id, sender).map_err(|refused| failed(refused.to_string()))?;
         let archive = tokio::time::timeout(WAIT_TIMEOUT, receiver.recv()).await.ok().flatten();
-        archive.ok_or_else(|| failed(format!("no request has brought it within {WAIT_TIMEOUT:?}")))
+        archive.ok_or_else(|| failed(format!("no upload arrived within {WAIT_TIMEOUT:?}")))
     }
 }

@@ -1,6 +1,6 @@
-//! A result is what a client holds of a solved image: an id, and a build graph with a single source, which is that id again.
+//! Client-side handles to solved images: an ID, and an LLB graph whose only source refers to that ID.
 //!
-//! Clients never look inside the graph. They hand it back where another build uses the image.
+//! Clients treat the graph as opaque and send it back when another build uses the image.
 
 use crate::backend::Image;
 use crate::failure::Failure;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 const SCHEME: &str = "gantry-ref://";
 
-/// The images that clients can name now.
+/// The results of running builds, by ID.
 pub(super) struct Results<O>(Mutex<HashMap<String, Arc<Image<O>>>>);
 
 impl<O> Default for Results<O> {
@@ -23,11 +23,11 @@ impl<O> Default for Results<O> {
     }
 }
 
-/// What a graph that a client sent stands for.
+/// The interpretation of an LLB graph sent by a client.
 pub(super) enum Graph<O> {
-    /// An image that was solved here.
+    /// A previously solved image.
     Image(Arc<Image<O>>),
-    /// Files from elsewhere.
+    /// A remote Git or HTTP source.
     Source(Source),
 }
 
@@ -36,7 +36,7 @@ impl<O> Results<O> {
         self.0.lock()
     }
 
-    /// Gives an image an id that nobody can guess.
+    /// Registers an image under an unguessable ID.
     pub(super) fn add(&self, image: Arc<Image<O>>) -> Result<String, Failure> {
         let mut random = [0; 16];
         getrandom::fill(&mut random).map_err(|error| Failure::from_error(&error))?;
@@ -52,16 +52,20 @@ impl<O> Results<O> {
         }
     }
 
-    /// The image with this id.
+    /// Returns the image with this ID.
     pub(super) fn get(&self, id: &str) -> Result<Arc<Image<O>>, Failure> {
         let image = self.lock().get(id).cloned();
-        image.ok_or_else(|| Failure::new("the result that the client names is gone: its build has ended"))
+        image.ok_or_else(|| {
+            Failure::new("the requested result is no longer available because its build has ended")
+        })
     }
 
-    /// Reads a graph that a client sent.
+    /// Interprets an LLB graph sent by a client.
     pub(super) fn read(&self, graph: &Definition) -> Result<Graph<O>, Failure> {
         let (source, copies) = chain(graph).ok_or_else(|| {
-            Failure::new("this builder builds Dockerfiles: a build graph may only name one source of files")
+            Failure::new(
+                "this builder only builds Dockerfiles: an LLB graph must consist of a single file source",
+            )
         })?;
         match source.identifier.strip_prefix(SCHEME) {
             Some(id) if copies.is_empty() => self.get(id).map(Graph::Image),
@@ -70,7 +74,7 @@ impl<O> Results<O> {
     }
 }
 
-/// The graph for an id.
+/// Returns the LLB graph that refers to a result ID.
 pub(super) fn graph(id: &str) -> Definition {
     let source = SourceOp { identifier: format!("{SCHEME}{id}"), attrs: BTreeMap::new() };
     let source = Op { op: Some(op::Op::Source(source)), ..Op::default() }.encode_to_vec();
@@ -82,8 +86,8 @@ pub(super) fn graph(id: &str) -> Definition {
     Definition { def: vec![source, end], metadata: metadata.into() }
 }
 
-/// The only source of a graph, and the copies that each bring a part of it to the root. The last operation just points at the
-/// one before.
+/// Decodes a linear graph: one source, any number of copies to `/`, and a terminal operation. Returns `None`
+/// for any other shape.
 fn chain(graph: &Definition) -> Option<(SourceOp, Vec<FileActionCopy>)> {
     let operations = graph.def.iter().map(|bytes| Op::decode(bytes.as_slice()).ok());
     let operations = operations.collect::<Option<Vec<Op>>>()?;

@@ -1,4 +1,4 @@
-//! A running build joins what its client's calls share: the order, the returned result, the work that goes on.
+//! The lifecycle of a build, and the state shared between its gRPC calls.
 
 use super::Shared;
 use super::results::Graph;
@@ -23,30 +23,30 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-/// How long the backend may take to stop.
+/// Time allowed for the backend to stop after cancellation.
 const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
-/// Solves of one build at a time.
+/// Maximum number of concurrent solves per build.
 const SOLVE_CONCURRENCY: usize = 16;
-/// Results of one build.
+/// Maximum number of results per build.
 const MAX_RESULTS: usize = 1024;
 
-/// What a client hands back at the end: images to export, or why there are none.
+/// The payload of the client's `Return` call: images to export, or an error.
 pub(super) type ClientResult<O> = Result<Vec<Arc<Image<O>>>, Failure>;
 
-/// A build that goes on.
+/// State shared between the calls of one build.
 pub(super) struct RunningBuild<O> {
     pub(super) build: Build,
     pub(super) inputs: BTreeMap<String, Definition>,
     returned: Mutex<Option<oneshot::Sender<ClientResult<O>>>>,
-    /// Ids of its results, which end with it; none after that.
+    /// IDs of the results to release when the build finishes, or `None` afterward.
     results: Mutex<Option<Vec<String>>>,
     solves: Arc<Semaphore>,
-    /// Work that clients asked for. It ends in order though a client breaks its call off.
+    /// Tasks started by client calls. They shut down gracefully even if the call is aborted.
     pub(super) tasks: TaskTracker,
 }
 
 impl<O> RunningBuild<O> {
-    /// Takes the client's result. Only the first counts.
+    /// Stores the client's result. Later calls are ignored.
     pub(super) fn set_result(&self, returned: ClientResult<O>) {
         let sender = self.returned.lock().take();
         if let Some(sender) = sender {
@@ -55,7 +55,7 @@ impl<O> RunningBuild<O> {
     }
 }
 
-/// Reads an order.
+/// Extracts the build-level settings from a solve request.
 fn build_request(request: &SolveRequest) -> Result<BuildRequest, Failure> {
     let cache_to = request.cache.iter().flat_map(|cache| &cache.exports);
     Ok(BuildRequest {
@@ -66,7 +66,8 @@ fn build_request(request: &SolveRequest) -> Result<BuildRequest, Failure> {
     })
 }
 
-/// Does the backend's work in a task, so that a panic is only an error. After a stop the work has 10 seconds to end by itself.
+/// Runs backend work in a task, converting a panic into an error. Aborts the task 10 seconds after
+/// cancellation.
 async fn run_in_task<T: Send + 'static>(
     stopped: &CancellationToken,
     work: impl Future<Output = Result<T, Failure>> + Send + 'static,
@@ -77,13 +78,13 @@ async fn run_in_task<T: Send + 'static>(
         tokio::time::sleep(STOP_GRACE_PERIOD).await;
     };
     tokio::select! {
-        result = &mut work => result.unwrap_or_else(|_| Err(Failure::new("the builder broke off because of a fault in it"))),
+        result = &mut work => result.unwrap_or_else(|_| Err(Failure::new("internal error: the builder panicked"))),
         () = grace => Err(Failure::canceled()),
     }
 }
 
 impl<B: Backend> Shared<B> {
-    /// Runs a build from the client's order to its answer.
+    /// Runs a build to completion and returns the exporter response.
     pub(super) async fn build(
         self: Arc<Self>,
         mut request: SolveRequest,
@@ -104,10 +105,9 @@ impl<B: Backend> Shared<B> {
             solves: Arc::new(Semaphore::new(SOLVE_CONCURRENCY)),
             tasks: TaskTracker::new(),
         });
-        let entry =
-            self.space.builds.add(running.build.id(), Arc::clone(&running)).map_err(|refused| {
-                Failure::new(format!("begin build {:?}: {refused}", running.build.id()))
-            })?;
+        let entry = self.space.builds.add(running.build.id(), Arc::clone(&running)).map_err(|refused| {
+            Failure::new(format!("failed to start build {:?}: {refused}", running.build.id()))
+        })?;
         let recording = self.begin_record(&running, &request);
         let outcome = match refusal {
             Some(failure) => Err(failure),
@@ -115,7 +115,7 @@ impl<B: Backend> Shared<B> {
         };
         self.end(&running).await;
         if let Some(mut unread) = running.build.take_archive() {
-            // Some clients read no answer before they have sent everything.
+            // Drain the upload: some clients do not read the response until they have sent it all.
             let _ = self
                 .space
                 .stop
@@ -123,7 +123,7 @@ impl<B: Backend> Shared<B> {
                 .await;
         }
         self.backend.over(&running.build, outcome.as_ref().err());
-        // The client's call for the status may still be on its way.
+        // Keep the build registered briefly, because the client's `Status` call may still be in flight.
         let stop = self.space.stop.clone();
         self.space.tasks.spawn(async move {
             let _ = tokio::time::timeout(WAIT_TIMEOUT, stop.cancelled()).await;
@@ -142,7 +142,7 @@ impl<B: Backend> Shared<B> {
         outcome
     }
 
-    /// Tells the backend of a build that begins, and follows its news.
+    /// Creates the history record and starts collecting progress events. Returns `None` for internal builds.
     fn begin_record(
         &self,
         running: &RunningBuild<B::Output>,
@@ -168,7 +168,7 @@ impl<B: Backend> Shared<B> {
         Some((record, AbortOnDropHandle::new(gantry_task::spawn(watcher.summary()))))
     }
 
-    /// Ends what may still go on of a build, before its client hears that it is over.
+    /// Stops a build's remaining work and releases its results before the response is sent.
     async fn end(&self, running: &RunningBuild<B::Output>) {
         running.build.stopped().cancel();
         running.tasks.close();
@@ -178,7 +178,7 @@ impl<B: Backend> Shared<B> {
         self.space.results.remove(&results.unwrap_or_default());
     }
 
-    /// Waits for the client's result, or solves the Dockerfile if the client leaves that to us, and exports.
+    /// Exports the client's returned result, or solves the request first if it names a frontend or graph.
     async fn solve_and_export(
         self: &Arc<Self>,
         running: &Arc<RunningBuild<B::Output>>,
@@ -208,7 +208,7 @@ impl<B: Backend> Shared<B> {
         Ok(exported.into_response())
     }
 
-    /// Has the backend solve what a client describes.
+    /// Parses a solve request and passes it to the backend.
     pub(super) async fn solve(
         self: &Arc<Self>,
         running: &Arc<RunningBuild<B::Output>>,
@@ -230,11 +230,13 @@ impl<B: Backend> Shared<B> {
                 Graph::Image(image) => drop(images.insert(name.clone(), image)),
                 Graph::Source(Source::Context(url)) => options.set_input(name, &Context::Remote(url)),
                 Graph::Source(Source::File { .. }) => {
-                    return Err(Failure::new(format!("input {name:?} of the build is a single file")));
+                    return Err(Failure::new(format!(
+                        "build input {name:?} is a single file and cannot be used as a context"
+                    )));
                 }
             }
         }
-        let busy = || Failure::new("the client solves too much at a time");
+        let busy = || Failure::new("too many concurrent solve requests for this build");
         let permit = Arc::clone(&running.solves).try_acquire_owned().map_err(|_| busy())?;
         let request = Request { subject, options, inputs: images };
         let (shared, build) = (Arc::clone(self), running.build.clone());
@@ -248,7 +250,7 @@ impl<B: Backend> Shared<B> {
         }
     }
 
-    /// Finishes an image because the client wants so.
+    /// Runs the remaining steps of an image at the client's request.
     pub(super) async fn evaluate(
         self: &Arc<Self>,
         running: &RunningBuild<B::Output>,
@@ -267,7 +269,7 @@ impl<B: Backend> Shared<B> {
         let mut results = running.results.lock();
         let results = results.as_mut().ok_or_else(Failure::canceled)?;
         if results.len() + images.len() > MAX_RESULTS {
-            return Err(Failure::new("the client asks for too many results"));
+            return Err(Failure::new("too many results requested for this build"));
         }
         let mut kept = Vec::new();
         for image in images {
@@ -279,7 +281,7 @@ impl<B: Backend> Shared<B> {
     }
 }
 
-/// What a solve gave, with the ids that the client gets.
+/// The output of a solve, with a client-visible ID for each image.
 pub(super) enum SolveResult<O> {
     Images(Vec<(String, Arc<Image<O>>)>),
     Report(gantry_model::build::Report),

@@ -1,4 +1,4 @@
-//! A tunnel is a session within `Control/Session`: the bytes that `/session` would carry travel in the messages of one call.
+//! Tunnels a session connection through the messages of a `Control/Session` call.
 
 use crate::proto::gantry::buildkit::BytesMessage;
 use crate::session::{SessionHandshake, Sessions};
@@ -11,7 +11,7 @@ use tokio_util::sync::PollSender;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, Streaming};
 
-/// Serves the session as long as the client keeps the call. The stream is what goes to the client.
+/// Serves a session for the duration of the call and returns the stream of outgoing messages.
 pub(super) fn serve(
     sessions: Sessions,
     offer: SessionHandshake,

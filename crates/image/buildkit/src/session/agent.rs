@@ -1,4 +1,4 @@
-//! An agent holds the ssh keys of the client's user. Programs in a step reach it through a socket, as they would at home.
+//! SSH agent forwarding from build steps to the client.
 
 use super::{Session, SessionError, channel};
 use crate::proto::gantry::buildkit::BytesMessage;
@@ -12,9 +12,13 @@ const METHOD: &str = "/moby.sshforward.v1.SSH/ForwardAgent";
 const CHUNK_SIZE: usize = 32 << 10;
 
 impl Session {
-    /// An error unless the client forwards the agent with this id (`--ssh ID`; without a name it is `default`).
+    /// Checks that the client forwards the agent `id` (`--ssh ID`, or `default` if unnamed).
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client does not offer this agent or has disconnected.
     pub async fn check_agent(&self, id: &str) -> Result<(), SessionError> {
-        let operation = format!("ask for the ssh agent {id:?}");
+        let operation = format!("find SSH agent {id:?}");
         self.require(&operation, METHOD)?;
         let mut client = SshClient::with_origin(self.0.channel.clone(), channel::origin());
         let request = CheckAgentRequest { id: id.to_owned() };
@@ -22,13 +26,17 @@ impl Session {
         Ok(())
     }
 
-    /// Joins one connection of a program with the agent, until one of them closes it.
+    /// Proxies one connection to the client's agent until either side closes it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client does not offer this agent or disconnects, or if reading from `program` fails.
     pub async fn forward_agent(
         &self,
         id: &str,
         program: impl AsyncRead + AsyncWrite + Send,
     ) -> Result<(), SessionError> {
-        let operation = format!("use the ssh agent {id:?}");
+        let operation = format!("forward SSH agent {id:?}");
         self.require(&operation, METHOD)?;
         let mut metadata = MetadataMap::new();
         if let Ok(id) = AsciiMetadataValue::try_from(id) {
@@ -55,7 +63,7 @@ impl Session {
             while let Some(message) =
                 incoming.message().await.map_err(|status| SessionError::from_status(&operation, &status))?
             {
-                // A program that has heard enough just goes.
+                // The process may close its socket at any time, which is not an error.
                 if write.write_all(&message.data).await.is_err() {
                     break;
                 }

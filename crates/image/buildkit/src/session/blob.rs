@@ -1,4 +1,4 @@
-//! A blob is a file named by its digest in a folder of the client: an OCI layout that a build starts from, or a build cache.
+//! Access to content stores on the client: OCI layouts and local build caches.
 
 use super::file::MAX_CHUNK_SIZE;
 use super::{Session, SessionError, channel, upload};
@@ -19,14 +19,14 @@ use tonic::{Code, Request, Status};
 const WRITE: &str = "/containerd.services.content.v1.Content/Write";
 const READ: &str = "/containerd.services.content.v1.Content/Read";
 
-/// A folder of the client that has blobs.
+/// A content store on the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Store {
-    /// The folder of `--cache-to type=local,dest=…` or `--cache-from type=local,src=…`.
+    /// The directory of `--cache-to type=local,dest=…` or `--cache-from type=local,src=…`.
     Cache(String),
-    /// The folder that a context `oci-layout://…` has, by the name before the digest.
+    /// The directory of an `oci-layout://…` context, identified by the name before the digest.
     Layout(String),
-    /// The folder of `--output type=oci,tar=false`.
+    /// The directory of `--output type=oci,tar=false`.
     Export,
 }
 
@@ -52,9 +52,13 @@ impl Store {
 }
 
 impl Session {
-    /// How large a blob is; `None` if the client does not have it.
+    /// Returns a blob's size in bytes, or `None` if the client does not have it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client offers no content store, reports an error or disconnects.
     pub async fn blob_size(&self, store: &Store, digest: &Digest) -> Result<Option<u64>, SessionError> {
-        let operation = format!("look for {digest} at the client");
+        let operation = format!("look up {digest} on the client");
         self.require(&operation, READ)?;
         let mut client = ContentClient::with_origin(self.0.channel.clone(), channel::origin());
         match client.info(store.request(InfoRequest { digest: digest.to_string() })).await {
@@ -67,7 +71,11 @@ impl Session {
         }
     }
 
-    /// Reads a blob. What comes may be anything: its digest has to be checked.
+    /// Opens a blob for reading. The content is untrusted, so the caller must verify its digest.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client offers no content store, does not have the blob or disconnects.
     pub async fn read_blob(
         &self,
         store: &Store,
@@ -82,7 +90,12 @@ impl Session {
         Ok(upload::reader(incoming.into_inner(), operation, (), |message| message.data))
     }
 
-    /// Writes a blob, unless the client has it.
+    /// Writes a blob unless the client already has it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `content` yields an error, or if the client offers no content store, rejects the blob or
+    /// disconnects.
     pub async fn write_blob(
         &self,
         store: &Store,
@@ -90,7 +103,7 @@ impl Session {
         size: u64,
         content: impl Stream<Item = io::Result<Bytes>> + Send,
     ) -> Result<(), SessionError> {
-        let operation = format!("write {digest} at the client");
+        let operation = format!("write {digest} to the client");
         self.require(&operation, WRITE)?;
         match self.write(store, digest, size, content).await {
             Ok(()) => Ok(()),
@@ -100,7 +113,7 @@ impl Session {
         }
     }
 
-    /// Each message has an answer, which is waited for: the client tells in it that the disk took the data.
+    /// Streams a blob, waiting after each message for the client to confirm the write.
     async fn write(
         &self,
         store: &Store,

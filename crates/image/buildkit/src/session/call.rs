@@ -1,4 +1,4 @@
-//! A call is one exchange of streams with the client.
+//! Bidirectional streaming calls to the client.
 
 use super::{Session, SessionError, channel};
 use http::uri::PathAndQuery;
@@ -11,24 +11,25 @@ use tonic::metadata::MetadataMap;
 use tonic::{CancellationHandle, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-/// What goes to the client. Unless it is finished, dropping it breaks the call off, so that a part is never taken for the whole.
+/// The outgoing half of a call. Dropping it without `finish` cancels the call, so truncated data is never
+/// mistaken for complete.
 pub(super) struct Outgoing<M> {
     messages: mpsc::Sender<M>,
     cancel: Option<CancellationHandle>,
 }
 
 impl<M> Outgoing<M> {
-    /// Sends a message. Waits while the client reads slowly. `false` when the client has ended the call.
+    /// Sends a message, waiting for capacity. Returns `false` if the client has closed the call.
     pub(super) async fn send(&self, message: M) -> bool {
         self.messages.send(message).await.is_ok()
     }
 
-    /// Sends a message if there is room for it at once.
+    /// Sends a message without waiting. Returns `false` if the queue is full or closed.
     pub(super) fn try_send(&self, message: M) -> bool {
         self.messages.try_send(message).is_ok()
     }
 
-    /// Says that this was all.
+    /// Closes the stream successfully.
     pub(super) fn finish(mut self) {
         self.cancel = None;
     }
@@ -36,7 +37,7 @@ impl<M> Outgoing<M> {
 
 impl<M> Drop for Outgoing<M> {
     fn drop(&mut self) {
-        // Before the sender goes: the end of messages alone would be a regular end.
+        // Cancel before the sender is dropped, which alone would look like a successful end of stream.
         if let Some(cancel) = self.cancel.take() {
             cancel.cancel();
         }
@@ -44,7 +45,8 @@ impl<M> Drop for Outgoing<M> {
 }
 
 impl Session {
-    /// Calls a method. The client's stream comes with its first message, which may be after the last of ours.
+    /// Starts a streaming call. The future resolves with the client's first response, possibly only after the
+    /// last request is sent.
     pub(super) fn call<M: Message + 'static, R: Message + Default + 'static>(
         &self,
         method: &'static str,
@@ -64,7 +66,7 @@ impl Session {
         (Outgoing { messages, cancel }, reply)
     }
 
-    /// An error unless the client answers this method.
+    /// Fails unless the client advertises `method`.
     pub(super) fn require(&self, operation: &str, method: &str) -> Result<(), SessionError> {
         if self.offers(method) {
             return Ok(());

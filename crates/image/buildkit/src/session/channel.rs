@@ -1,4 +1,4 @@
-//! A channel carries calls to a client over the one connection that the client has opened for them.
+//! The gRPC transport over a connection opened by the client.
 
 use super::read_batching::BatchedConnection;
 use futures_util::future::BoxFuture;
@@ -15,25 +15,25 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::body::Body;
 use tower::Service;
 
-/// Unread bytes of one call: a large context crosses a slow line no faster than this for each round trip.
+/// HTTP/2 flow control window per call, which limits the bytes transferred per round trip.
 const STREAM_WINDOW_SIZE: u32 = 8 << 20;
-/// Unread bytes of all calls, so that one that stands still leaves room for others.
+/// HTTP/2 flow control window per connection, large enough that one stalled call does not block others.
 const CONNECTION_WINDOW_SIZE: u32 = 32 << 20;
 const MAX_FRAME_SIZE: u32 = 1 << 20;
-/// Headers of one call or answer. Clients put whole stack traces into those of an error.
+/// Maximum header size in bytes. Clients put entire stack traces in error headers.
 pub(crate) const MAX_HEADER_LIST_SIZE: u32 = 256 << 10;
-/// A client that answers no ping for so long has gone, though its connection still seems to stand.
+/// Time to wait for a ping response before considering the client disconnected.
 pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(90);
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
-/// Error details in JSON, which nothing here reads. tonic panics when they are not base64.
+/// Header with unused error details. It is stripped because tonic panics if it is not valid base64.
 const STATUS_DETAILS_HEADER: &str = "grpc-status-details-bin";
 
-/// A way to call the client; copies share the connection.
+/// A gRPC channel to the client. Clones share the connection.
 #[derive(Clone)]
 pub(crate) struct Channel(SendRequest<Body>);
 
-/// Begins HTTP/2. The second part carries the data and must be polled until it ends.
+/// Performs the HTTP/2 handshake. The returned future drives the connection and must be polled to completion.
 pub(crate) async fn open(
     connection: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
 ) -> Result<(Channel, impl Future<Output = Result<(), hyper::Error>>), hyper::Error> {
@@ -51,7 +51,7 @@ pub(crate) async fn open(
     Ok((Channel(sender), driver))
 }
 
-/// The address that BuildKit's clients are called by.
+/// Returns the origin URI used in calls to clients.
 pub(crate) fn origin() -> Uri {
     Uri::from_static("http://localhost")
 }

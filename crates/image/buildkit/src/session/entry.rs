@@ -1,4 +1,4 @@
-//! Entries of a directory in the form in which they are sent.
+//! Converts directory entries to and from the fsutil wire format.
 
 use crate::proto::moby::filesync::v1::Stat;
 use gantry_model::build::{Entry, Kind};
@@ -7,17 +7,17 @@ use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::PathBuf;
 
-// The upper bits are those of Go's os.FileMode, not of Unix.
+// The upper mode bits follow Go's os.FileMode, not Unix.
 const DIRECTORY: u32 = 1 << 31;
 const SYMLINK: u32 = 1 << 27;
 const DEVICE: u32 = 1 << 26;
 const FIFO: u32 = 1 << 25;
 const SOCKET: u32 = 1 << 24;
 const CHARACTER: u32 = 1 << 21;
-/// Each special permission as Go and as Unix has it.
+/// The setuid, setgid and sticky bits as (Go, Unix) pairs.
 const SPECIAL: [(u32, u32); 3] = [(1 << 23, 0o4000), (1 << 22, 0o2000), (1 << 20, 0o1000)];
 
-/// Reads what the other side sent. The paths are checked elsewhere ([`super::entry_order`]).
+/// Decodes an entry. Paths are validated separately by [`super::entry_order`].
 pub(super) fn read(stat: Stat) -> Option<Entry> {
     let path = |bytes: Vec<u8>| PathBuf::from(OsString::from_vec(bytes));
     let device = (u32::try_from(stat.major), u32::try_from(stat.minor));
@@ -49,7 +49,7 @@ pub(super) fn read(stat: Stat) -> Option<Entry> {
     })
 }
 
-/// Writes it for the other side.
+/// Encodes an entry.
 pub(super) fn write(entry: Entry) -> Stat {
     let mut stat = Stat {
         path: entry.path.into_os_string().into_vec(),

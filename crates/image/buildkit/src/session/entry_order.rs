@@ -1,5 +1,6 @@
-//! The order of entries: each folder comes before its content, and names rise byte by byte. Whoever checks it knows that no path
-//! leads outside or through a link, and that none comes twice.
+//! Validates that entries are sorted bytewise, with each directory before its contents.
+//!
+//! A valid sequence has no duplicates and no paths that escape the root or traverse a symlink.
 
 use gantry_model::build::{Entry, Kind};
 use std::collections::HashSet;
@@ -7,44 +8,44 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-/// PATH_MAX of Linux.
+/// Linux's `PATH_MAX`.
 const MAX_PATH_LEN: usize = 4096;
-/// NAME_MAX of Linux.
+/// Linux's `NAME_MAX`.
 const MAX_NAME_LEN: usize = 255;
 
-/// Why an entry can't stand where it does.
+/// An invalid or misplaced entry in a directory transfer.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum OrderError {
-    /// The path is empty, absolute, too long or has `.`, `..` or empty parts.
-    #[error("entry {0:?}: its path does not lead into the directory")]
+    /// The path is empty, absolute or too long, or has `.`, `..` or empty components.
+    #[error("entry {0:?}: not a valid path within the directory")]
     Path(PathBuf),
-    /// It comes after one that it should come before, or twice.
-    #[error("entry {0:?} comes after {1:?}")]
+    /// The entry is out of order or a duplicate.
+    #[error("entry {0:?} is out of order: received after {1:?}")]
     Late(PathBuf, PathBuf),
-    /// Its folder was not announced as one.
-    #[error("entry {0:?}: its folder did not come before")]
+    /// The entry's parent was not sent as a directory.
+    #[error("entry {0:?}: the parent directory was not sent first")]
     NoDir(PathBuf),
-    /// It is said to be another name of a file that did not come.
-    #[error("entry {0:?}: a link to {1:?}, which is no file before it")]
+    /// A hard link's target is not an earlier regular file.
+    #[error("entry {0:?}: hard link target {1:?} is not a previously sent file")]
     NoFile(PathBuf, PathBuf),
-    /// It is a symbolic link without a target.
-    #[error("entry {0:?}: a symbolic link that leads nowhere")]
+    /// A symlink's target is empty or invalid.
+    #[error("entry {0:?}: invalid symlink target")]
     NoTarget(PathBuf),
 }
 
-/// Checks entries one after the other.
+/// Validates a sequence of entries.
 #[derive(Default)]
 pub(super) struct OrderValidator {
     last: PathBuf,
-    /// The folders that lead to the last entry, and itself if it is one.
+    /// Ancestors of the last entry, plus the entry itself if it is a directory.
     dirs: Vec<PathBuf>,
-    /// Files so far, as hashes that nobody outside can foresee: links need them, and paths would take much memory.
+    /// Valid hard link targets, stored as randomly keyed path hashes to save memory.
     files: HashSet<u64>,
     hasher: RandomState,
 }
 
 impl OrderValidator {
-    /// Takes the next entry.
+    /// Validates the next entry.
     pub(super) fn check(&mut self, entry: &Entry) -> Result<(), OrderError> {
         let path = &entry.path;
         if !is_inside(path) {

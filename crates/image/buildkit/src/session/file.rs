@@ -1,4 +1,4 @@
-//! Sending a file: an archive goes to the client as a stream of bytes, and the client writes it where its user wants.
+//! Streams an exported archive to the client.
 
 use super::{Session, SessionError};
 use crate::proto::gantry::buildkit::BytesMessage;
@@ -10,10 +10,10 @@ use tonic::metadata::MetadataMap;
 
 pub(super) const METHOD: &str = "/moby.filesync.v1.FileSend/DiffCopy";
 
-/// Old clients take messages of 4 MiB.
+/// Maximum payload per message in bytes. Older clients reject messages over 4 MiB.
 pub(super) const MAX_CHUNK_SIZE: usize = 1 << 20;
 
-/// Tells the client which of its outputs this is for.
+/// Returns the metadata that selects one of the client's outputs.
 pub(super) fn metadata(exporter: u32) -> MetadataMap {
     let mut metadata = MetadataMap::new();
     metadata.insert("buildkit-attachable-exporter-id", exporter.into());
@@ -21,7 +21,12 @@ pub(super) fn metadata(exporter: u32) -> MetadataMap {
 }
 
 impl Session {
-    /// Sends a file for the exporter with this number. If the content ends with an error, the client learns that it is not whole.
+    /// Streams a file to the client's output with index `exporter`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client does not accept files, reports an error or disconnects. Also fails if `content`
+    /// yields an error, in which case the call is canceled so that the client detects the truncation.
     pub async fn send_file(
         &self,
         exporter: u32,

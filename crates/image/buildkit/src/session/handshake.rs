@@ -1,22 +1,22 @@
-//! An offer is the head of a session: who the client is and which calls it answers.
+//! The session handshake: the session's identity and the gRPC methods that the client serves.
 
 use http::{HeaderMap, HeaderName};
 use std::collections::BTreeSet;
 
-/// Stock clients offer some 20 methods.
+/// Maximum number of advertised methods. Stock clients offer about 20.
 const MAX_METHODS: usize = 256;
 
-/// What a client says when it opens a session.
+/// The parameters with which a client opens a session.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SessionHandshake {
     pub(super) id: String,
     pub(super) shared_key: String,
-    /// `/package.Service/Method`, in small letters: clients write them in different ways.
+    /// Methods as `/package.Service/Method`, lowercased because clients differ in capitalization.
     pub(super) methods: BTreeSet<String>,
 }
 
 impl SessionHandshake {
-    /// Reads the headers of the request to `/session`, or the metadata of `Control/Session`, which are the same.
+    /// Parses the headers of a `/session` request, or the identical metadata of `Control/Session`.
     pub fn read(headers: &HeaderMap) -> SessionHandshake {
         let name = |end: &str| HeaderName::try_from(format!("x-docker-expose-session-{end}"));
         let all = |end: &str| {

@@ -1,43 +1,47 @@
-//! A login is what the client's user has for a registry: a password, or a token that the client fetches itself.
+//! Registry authentication through the client: credentials and client-fetched tokens.
 
 use super::{Secret, Session, SessionError, channel};
 use crate::proto::moby::filesync::v1::auth_client::AuthClient;
 use crate::proto::moby::filesync::v1::{CredentialsRequest, FetchTokenRequest};
 use std::time::Duration;
 
-/// A user of a registry.
+/// Credentials for a registry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Credentials {
-    /// The user's name. Empty: the secret is a refresh token.
+    /// Username. If empty, `secret` is a refresh token.
     pub username: String,
     /// The password or the refresh token.
     pub secret: Secret,
 }
 
-/// What a registry's token server has to be asked.
+/// Parameters of a registry token request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TokenRequest {
-    /// The registry, to find the login.
+    /// Registry host, which selects the credentials.
     pub host: String,
     /// The token server's address, from the registry's challenge.
     pub realm: String,
     /// The service that the token is for, from the challenge.
     pub service: String,
-    /// `repository:library/alpine:pull` …
+    /// Requested scopes, such as `repository:library/alpine:pull`.
     pub scopes: Vec<String>,
 }
 
-/// A bearer token of a registry.
+/// A registry bearer token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Token {
-    /// The token.
+    /// The token value.
     pub token: Secret,
-    /// How long it is good for; nothing if the server does not say.
+    /// Validity period, or `None` if the server did not specify one.
     pub lifetime: Option<Duration>,
 }
 
 impl Session {
-    /// The client's login for a registry; `None` if it has none. Docker Hub is `registry-1.docker.io`.
+    /// Returns the client's credentials for a registry, if any. Docker Hub's host is `registry-1.docker.io`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client reports an error or disconnects.
     pub async fn credentials(&self, host: &str) -> Result<Option<Credentials>, SessionError> {
         if !self.offers("/moby.filesync.v1.Auth/Credentials") {
             return Ok(None);
@@ -46,16 +50,20 @@ impl Session {
         let answer = client
             .credentials(CredentialsRequest { host: host.to_owned() })
             .await
-            .map_err(|status| SessionError::from_status(&format!("ask for the login of {host}"), &status))?
+            .map_err(|status| SessionError::from_status(&format!("get credentials for {host}"), &status))?
             .into_inner();
         let credentials =
             Credentials { username: answer.username, secret: Secret::new(answer.secret.into_bytes()) };
         Ok(Some(credentials).filter(|login| !login.secret.reveal().is_empty()))
     }
 
-    /// A token that the client fetches from a registry's token server, so that its password stays with it.
+    /// Asks the client to fetch a registry token, so that its password never reaches the daemon.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client does not support `FetchToken`, cannot obtain the token or disconnects.
     pub async fn token(&self, request: TokenRequest) -> Result<Token, SessionError> {
-        let operation = format!("have the client fetch a token for {}", request.host);
+        let operation = format!("fetch a token for {} through the client", request.host);
         self.require(&operation, "/moby.filesync.v1.Auth/FetchToken")?;
         let mut client = AuthClient::with_origin(self.0.channel.clone(), channel::origin());
         let request = FetchTokenRequest {

@@ -1,7 +1,7 @@
-//! A connection that is read less often while the client sends many small messages and gets none.
+//! Batches reads while the client is sending a one-way stream of small messages.
 //!
-//! A client sends each entry of a context by itself. To wake three threads for each takes more processor time than all work on
-//! the entries, and the client needs that time.
+//! Clients send each context entry separately. Waking three threads per entry uses more CPU than processing
+//! it, and takes that CPU time from the client.
 
 use std::future::Future;
 use std::io;
@@ -11,18 +11,19 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// After so many small bursts in a row, the next one is given time to grow.
+/// Number of consecutive small bursts after which reads are delayed.
 const SMALL_BURST_LIMIT: u32 = 8;
-/// A burst of so many bytes is worth reading. Files come in larger pieces, so they never wait.
+/// Bursts below this size in bytes count as small. File data arrives in larger chunks and is never delayed.
 const MIN_BURST_SIZE: usize = 16 << 10;
-/// A socket holds some 260 messages, and a fast client waits if they are not read in time. A timer ends up to 1 ms late.
+/// Read delay for fast clients, which stall once the socket holds about 260 messages. Timers may fire up to 1
+/// ms late.
 const SHORT_DELAY: Duration = Duration::from_millis(1);
-/// The pause for a client that fills less than half of the socket in the short one.
+/// Read delay for clients that fill less than half of the socket buffer within `SHORT_DELAY`.
 const LONG_DELAY: Duration = Duration::from_millis(3);
 
 pub(super) struct BatchedConnection<C> {
     connection: C,
-    /// Bytes since there was nothing to read.
+    /// Bytes read since the socket was last empty.
     burst: usize,
     /// Small bursts since the last large one, or the last write.
     small: u32,
@@ -53,7 +54,8 @@ impl<C: AsyncRead + Unpin> AsyncRead for BatchedConnection<C> {
             let burst = std::mem::take(&mut this.burst);
             this.small = if burst < MIN_BURST_SIZE { this.small.saturating_add(1) } else { 0 };
             let pause = if burst < MIN_BURST_SIZE / 3 { LONG_DELAY } else { SHORT_DELAY };
-            // The connection wakes the task, which then waits for the rest of the pause.
+            // The timer need not be polled yet: new data wakes the task, which then waits out the remaining
+            // delay.
             this.pause = (this.small > SMALL_BURST_LIMIT).then(|| Box::pin(sleep(pause)));
         }
         read
@@ -98,7 +100,7 @@ mod tests {
     use futures_util::FutureExt as _;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
-    /// Passes bursts of one size. Says whether the next one would wait.
+    /// Transfers bursts of equal size and returns whether the next read would be delayed.
     async fn pass(
         client: &mut DuplexStream,
         paced: &mut BatchedConnection<DuplexStream>,

@@ -1,7 +1,7 @@
-//! Receiving a directory: the client lists it, and sends the content of those files that are wanted.
+//! Receives a directory from the client using the tonistiigi/fsutil protocol.
 //!
-//! The exchange is that of tonistiigi/fsutil. Entries count from 0 in the order in which they come, and a file is asked for by that
-//! number. Everything happens in one loop, so a receiver that is slow slows the client.
+//! The client lists all entries, and the daemon requests file contents by zero-based entry index. A single
+//! loop handles the transfer, so a slow receiver applies backpressure to the client.
 
 use super::call::Outgoing;
 use super::entry;
@@ -20,26 +20,26 @@ use tonic::metadata::{Ascii, AsciiMetadataValue, MetadataKey, MetadataMap};
 
 const METHOD: &str = "/moby.filesync.v1.FileSync/DiffCopy";
 
-/// Files asked for and not complete. Clients read four at a time.
+/// Maximum number of outstanding file requests. Clients read four files at a time.
 const MAX_PENDING_FILES: usize = 256;
-/// A file may grow while it is sent, as logs do. One that grows more never ends.
+/// Bytes by which a file may exceed its announced size. Allows for growing logs but stops endless streams.
 const MAX_FILE_GROWTH: u64 = 256 << 20;
 const MAX_ENTRIES: u32 = 8_000_000;
 
-/// Which part of which directory is wanted. Patterns are those of `.dockerignore`.
+/// The directory and files to transfer. Patterns use `.dockerignore` syntax.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selection {
     /// The directory's name in the session: `context`, `dockerfile` or that of a `--build-context`.
     pub directory: String,
-    /// Only what matches one of these.
+    /// Patterns to include. Empty includes everything.
     pub include: Vec<String>,
-    /// Nothing that matches these; `!` brings back.
+    /// Patterns to exclude. A leading `!` re-includes a path.
     pub exclude: Vec<String>,
-    /// Only these paths and what links on the way lead to; `*` is allowed.
+    /// If not empty, limits the transfer to these paths and the targets of symlinks along them. Supports `*`.
     pub follow: Vec<String>,
 }
 
-/// For people. Different selections have different texts.
+/// Formats a human-readable description that is unique to the selection.
 impl fmt::Display for Selection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.directory)?;
@@ -49,49 +49,54 @@ impl fmt::Display for Selection {
     }
 }
 
-/// What takes a directory in.
+/// The destination of a directory transfer.
 pub trait Receiver: Send {
-    /// What is kept for a wanted file until its content is there. It is small, since there may be one for each file.
+    /// State of a requested file until its content arrives. Keep it small: every file may be pending at once.
     type File: Send;
 
-    /// Takes the next entry. Gives something if the content of the file is wanted; other entries have none.
+    /// Handles the next entry. Returning `Some` requests the content of a regular file.
     fn entry(&mut self, entry: Entry) -> impl Future<Output = io::Result<Option<Self::File>>> + Send;
 
-    /// Takes the next bytes of a file. Several files come at the same time, and a file may have changed since it was listed.
+    /// Handles the next chunk of a file. Files are interleaved, and may have changed since they were listed.
     fn write(&mut self, file: &mut Self::File, data: Bytes) -> impl Future<Output = io::Result<()>> + Send;
 
-    /// Takes the end of a file. One that the client can't read ends at once, without an error.
+    /// Completes a file. A file that the client cannot read arrives as empty, without an error.
     fn finish(&mut self, file: Self::File) -> impl Future<Output = io::Result<()>> + Send;
 }
 
-/// What a client sends although it must not.
+/// A violation of the file transfer protocol by the client.
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum Violation {
     /// An entry is out of order.
     #[error(transparent)]
     Disorder(#[from] OrderError),
     /// An entry has a negative size or device number.
-    #[error("the client sends an entry with a negative number")]
+    #[error("the client sent an entry with a negative size or device number")]
     Entry,
-    /// The list is endless.
-    #[error("the client lists more than 8 million entries")]
+    /// The directory exceeds the entry limit.
+    #[error("the client sent more than 8 million entries")]
     Endless,
-    /// A file is endless.
-    #[error("the client sends a file with 256 MiB more than it announced")]
+    /// A file exceeds its announced size by more than the allowed growth.
+    #[error("the client sent a file more than 256 MiB larger than announced")]
     Grown,
-    /// Nobody asked for this.
-    #[error("the client sends data that nobody asked for")]
+    /// A packet refers to a file that was not requested or offered.
+    #[error("the client sent a packet for an unexpected file")]
     Unasked,
-    /// There is no such message here.
-    #[error("the client sends a message that does not belong here")]
+    /// A message is unknown or invalid in the current state.
+    #[error("the client sent an unexpected message")]
     Message,
-    /// The end is missing.
-    #[error("the client ends before everything is sent")]
+    /// The stream ended prematurely.
+    #[error("the client closed the stream before the transfer was complete")]
     Short,
 }
 
 impl Session {
-    /// Receives a directory.
+    /// Transfers the selected files from the client to `receiver`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client does not offer the directory, reports an error, violates the protocol or
+    /// disconnects, or if `receiver` fails.
     pub async fn receive<R: Receiver>(
         &self,
         selection: &Selection,
@@ -117,7 +122,7 @@ impl Session {
             }
         }
         transfer.requests.finish();
-        // The client reports here how it ended, but everything has arrived.
+        // All data has arrived, so the client's final status is irrelevant.
         let _ = packets.message().await;
         Ok(())
     }
@@ -128,7 +133,7 @@ enum Next {
     End,
 }
 
-/// Why an exchange with the client can't go on.
+/// An error that aborts a directory transfer.
 pub(super) enum TransferError {
     Violation(Violation),
     Client(String),
@@ -151,14 +156,14 @@ impl From<Violation> for TransferError {
     }
 }
 
-/// A wanted file: how many bytes may still come, and what the receiver keeps.
+/// A requested file's remaining byte allowance and receiver state.
 type PendingFile<F> = (u64, F);
 
 struct Transfer<'a, R: Receiver> {
     receiver: &'a mut R,
     requests: Outgoing<Packet>,
     order: OrderValidator,
-    /// The number of the next entry; none after the last.
+    /// Index of the next entry, or `None` once the listing is complete.
     next: Option<u32>,
     waiting: VecDeque<(u32, PendingFile<R::File>)>,
     open: HashMap<u32, PendingFile<R::File>>,
@@ -226,8 +231,10 @@ impl<'a, R: Receiver> Transfer<'a, R> {
         self.receiver.write(file, data).await.map_err(TransferError::Local)
     }
 
-    /// Asks for the next files, and says so when all are there. There is always room for these messages: one for each open file. To wait
-    /// for room could wait for ever, since the client may wait for us to read.
+    /// Requests further files, and sends `Fin` once all have arrived.
+    ///
+    /// The queue has a slot for every outstanding file, so `try_send` suffices. Waiting could deadlock if the
+    /// client is blocked on writing.
     fn ask(&mut self) {
         while self.open.len() < MAX_PENDING_FILES
             && let Some((id, file)) = self.waiting.pop_front()
@@ -251,7 +258,8 @@ fn metadata(selection: &Selection) -> MetadataMap {
         ("exclude-patterns", "exclude-patterns-encoded", &selection.exclude),
         ("followpaths", "followpaths-encoded", &selection.follow),
     ] {
-        // Headers carry ASCII. If one value has more, all are escaped and a second header says so.
+        // Headers must be ASCII. If any value is not, percent-encode all of them and set the `-encoded`
+        // header.
         let plain = values.iter().all(|value| value.bytes().all(|byte| (0x20..0x7f).contains(&byte)));
         if !plain {
             metadata.insert(encoded, AsciiMetadataValue::from_static("1"));

@@ -1,4 +1,4 @@
-//! A secret is a value of the client's user for the steps that ask for it. It is never printed.
+//! Build secrets provided by the client.
 
 use super::{Session, SessionError, channel};
 use crate::proto::moby::buildkit::secrets::v1::GetSecretRequest;
@@ -15,7 +15,7 @@ impl Secret {
         Secret(bytes)
     }
 
-    /// The value itself.
+    /// Returns the plaintext value.
     pub fn reveal(&self) -> &[u8] {
         &self.0
     }
@@ -28,7 +28,11 @@ impl fmt::Debug for Secret {
 }
 
 impl Session {
-    /// The secret with this id (`--secret id=…`), if the client has it.
+    /// Returns the secret given by `--secret id=…`, or `None` if the client does not have it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client cannot read the secret or disconnects.
     pub async fn secret(&self, id: &str) -> Result<Option<Secret>, SessionError> {
         if !self.offers("/moby.buildkit.secrets.v1.Secrets/GetSecret") {
             return Ok(None);
@@ -37,7 +41,7 @@ impl Session {
         match client.get_secret(GetSecretRequest { id: id.to_owned() }).await {
             Ok(answer) => Ok(Some(Secret(answer.into_inner().data))),
             Err(status) if status.code() == Code::NotFound => Ok(None),
-            Err(status) => Err(SessionError::from_status(&format!("ask for the secret {id:?}"), &status)),
+            Err(status) => Err(SessionError::from_status(&format!("get secret {id:?}"), &status)),
         }
     }
 }

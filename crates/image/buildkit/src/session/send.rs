@@ -1,4 +1,5 @@
-//! Sending a directory: this side lists it, and the client asks for the files that it wants, which are all.
+//! Sends a directory to the client. The daemon lists the entries, and the client requests each file's
+//! content.
 
 use super::call::Outgoing;
 use super::entry;
@@ -20,13 +21,14 @@ const CHUNK_SIZE: usize = 256 << 10;
 
 /// A directory to send.
 pub trait Tree: Send {
-    /// What finds a file's content again.
+    /// A handle for opening a listed file later.
     type File: Send;
-    /// The content of a file.
+    /// A reader for a file's content.
     type Content: AsyncRead + Send + Unpin;
 
-    /// The next entry: each folder before its content, names in the order of their bytes. Files come with what finds their content;
-    /// hard links have none.
+    /// Returns the next entry, with a handle if it is a regular file rather than a hard link.
+    ///
+    /// Entries must be sorted bytewise by name, with each directory before its contents.
     fn next(&mut self) -> impl Future<Output = io::Result<Option<(Entry, Option<Self::File>)>>> + Send;
 
     /// Opens a file for reading.
@@ -34,12 +36,19 @@ pub trait Tree: Send {
 }
 
 impl Session {
-    /// Sends a directory for the exporter with this number. The client makes itself the owner of the files.
+    /// Sends a directory to the client's output with index `exporter`. The client's user owns the resulting
+    /// files.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `tree` cannot be read, or if the client does not accept files, reports an error, violates the
+    /// protocol or disconnects.
     pub async fn send_directory(&self, exporter: u32, tree: &mut impl Tree) -> Result<(), SessionError> {
         let operation = format!("send a directory to output {exporter} of the client");
         self.require(&operation, file::METHOD)?;
         let mut metadata = file::metadata(exporter);
-        // All platforms come in this one directory, which clients need to know before they delete what is not in it.
+        // Declare that this transfer covers all platforms. Clients require that before deleting files absent
+        // from it.
         metadata.insert(
             "buildkit-exporter-multi-platform",
             tonic::metadata::AsciiMetadataValue::from_static("1"),
@@ -49,7 +58,7 @@ impl Session {
         let listed = AtomicU32::new(0);
         let outcome = tokio::select! {
             end = listen(reply, asked, &listed) => end,
-            // Without an error the client still has to say that it is content.
+            // On success, keep waiting for the client's `Fin`.
             Err(trouble) = answer(tree, &packets, requests, &listed) => Err(SendError::Transfer(trouble)),
         };
         let mut incoming = match outcome {
@@ -87,8 +96,10 @@ fn packet(kind: Type, id: u32, data: Bytes) -> Packet {
     Packet { r#type: kind.into(), stat: None, id, data }
 }
 
-/// Hears which files the client wants, until it has all. Requests are heard while others are answered, since a client that can't ask
-/// does not read either; there can't be more of them than files.
+/// Reads file requests until the client sends `Fin`.
+///
+/// Runs concurrently with sending, because a client that is blocked on a request stops reading. The number of
+/// listed files bounds the queue.
 async fn listen(
     reply: impl Future<Output = Result<Streaming<Packet>, Status>>,
     asked: mpsc::UnboundedSender<u32>,
@@ -114,7 +125,8 @@ async fn listen(
     Err(Violation::Short.into())
 }
 
-/// Lists the tree, then sends what is asked for. Ends early when the client has ended the call, which the other half reports.
+/// Lists the tree and sends the requested files. Returns early if the client closes the call, which `listen`
+/// reports.
 async fn answer<T: Tree>(
     tree: &mut T,
     packets: &Outgoing<Packet>,

@@ -1,4 +1,4 @@
-//! An upload is an archive that the client got on its standard input: `docker build - <context.tar`.
+//! Contexts that the client reads from stdin, as in `docker build - <context.tar`.
 
 use super::{Session, SessionError};
 use crate::proto::gantry::buildkit::BytesMessage;
@@ -13,9 +13,13 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 const METHOD: &str = "/moby.upload.v1.Upload/Pull";
 
 impl Session {
-    /// The archive with the id that [`crate::options::Context::Upload`] has. It can be read once.
+    /// Opens the archive identified by [`crate::options::Context::Upload`]. It can be read only once.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client does not offer this upload or disconnects.
     pub async fn upload(&self, id: &str) -> Result<impl AsyncBufRead + Send + Unpin + use<>, SessionError> {
-        let operation = "read the context that the client was given".to_owned();
+        let operation = "read the uploaded context".to_owned();
         self.require(&operation, METHOD)?;
         let mut metadata = MetadataMap::new();
         if let Ok(path) = AsciiMetadataValue::try_from(format!("/{id}")) {
@@ -24,12 +28,12 @@ impl Session {
         metadata.insert("urlhost", AsciiMetadataValue::from_static("buildkit-session"));
         let (outgoing, reply) = self.call::<BytesMessage, BytesMessage>(METHOD, metadata, 1);
         let incoming = reply.await.map_err(|status| SessionError::from_status(&operation, &status))?;
-        // Nothing is sent, but the end of our side would end the call.
+        // Keep the unused outgoing stream open, because closing it would end the call.
         Ok(reader(incoming, operation, outgoing, |message| message.data))
     }
 }
 
-/// Reads the bytes that come in messages. Something else lives as long as they do.
+/// Adapts a message stream to a byte reader, keeping `keep` alive as long as the stream.
 pub(super) fn reader<M: 'static, K: Send + 'static>(
     incoming: Streaming<M>,
     operation: String,

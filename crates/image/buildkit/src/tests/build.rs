@@ -1,4 +1,4 @@
-//! Whole builds: the calls of a client, in good and bad order.
+//! Tests of complete builds, with client calls in expected and unexpected order.
 
 use super::backend::Mock;
 use super::client::{Client, solve_request, within};
@@ -27,7 +27,7 @@ async fn server(dockerfile: &'static [(&'static str, &'static str)]) -> Server<M
     server
 }
 
-/// Has the Dockerfile solved and returns the result, as the front end in a client does.
+/// Calls `Solve` and then `Return`, like a client-side frontend.
 async fn solve_and_return(client: &Client, build: &str) -> Result<Ref, Status> {
     let mut bridge = client.bridge.clone();
     let solved = bridge.solve(within(build, SolveRequest::default())).await?.into_inner().result.unwrap();
@@ -43,7 +43,7 @@ async fn calls_of_a_build_may_come_before_it() {
     let client = Client::new(&server).await;
     let mut control = client.control.clone();
     let late = async {
-        // Everything runs on one thread, so the other calls arrive meanwhile.
+        // The runtime is single-threaded, so yielding lets the other calls arrive first.
         for _ in 0..100 {
             tokio::task::yield_now().await;
         }
@@ -90,7 +90,7 @@ async fn a_fault_of_the_builder_is_only_an_error() {
     let mut control = client.control.clone();
     let (steps, _, answer) =
         tokio::join!(client.steps("b"), solve_and_return(&client, "b"), control.solve(solve_request("b")));
-    assert!(answer.unwrap_err().message().contains("fault"));
+    assert!(answer.unwrap_err().message().contains("the builder panicked"));
     assert!(steps.iter().all(|step| step.completed.is_some()));
 }
 

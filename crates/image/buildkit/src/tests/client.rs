@@ -1,4 +1,4 @@
-//! A small client that builds as stock clients do.
+//! A minimal client that makes the same calls as stock clients.
 
 use super::backend::Mock;
 use crate::proto::moby::buildkit::v1::control_client::ControlClient;
@@ -38,7 +38,7 @@ impl Client {
         self.steps_until(build, |_| false, || ()).await
     }
 
-    /// The same, and does something as soon as a step is as wanted.
+    /// Reads a build's status stream, invoking the callback once a step matches the predicate.
     pub async fn steps_until(
         &self,
         build: &str,
@@ -59,14 +59,14 @@ impl Client {
     }
 }
 
-/// A call within a build.
+/// Creates a request tagged with a build ID.
 pub fn within<T>(build: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("buildkit-controlapi-buildid", build.parse().unwrap());
     request
 }
 
-/// The order of `docker build -t a`.
+/// Returns the solve request for `docker build -t a`.
 pub fn solve_request(build: &str) -> SolveRequest {
     SolveRequest {
         r#ref: build.to_owned(),

@@ -1,4 +1,4 @@
-//! What a client offers in its session, for tests: scripts that answer calls as they are told, good or bad.
+//! A scripted client session that can follow or violate the protocol.
 
 use crate::proto::moby::buildkit::secrets::v1::secrets_server::{Secrets, SecretsServer};
 use crate::proto::moby::buildkit::secrets::v1::{GetSecretRequest, GetSecretResponse};
@@ -20,17 +20,17 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Sends a directory: gets what the daemon sends, and where to send to it.
+/// The client side of a directory transfer, given the incoming stream and the outgoing sender.
 pub type Script = Arc<
     dyn Fn(Streaming<Packet>, mpsc::Sender<Result<Packet, Status>>) -> BoxFuture<'static, ()> + Send + Sync,
 >;
 
-/// A packet of a directory's transfer.
+/// Creates a file transfer packet.
 pub fn packet(kind: Type, id: u32, data: &'static [u8]) -> Result<Packet, Status> {
     Ok(Packet { r#type: kind.into(), id, data: data.into(), stat: None })
 }
 
-/// An entry in a directory's transfer.
+/// Creates a packet that lists one entry.
 pub fn entry(path: &str, mode: u32, size: usize) -> Result<Packet, Status> {
     let stat = Stat { path: path.into(), mode, size: size as i64, ..Stat::default() };
     Ok(Packet { stat: Some(stat), ..Packet::default() })
@@ -59,7 +59,7 @@ pub fn honest(files: &'static [(&'static str, &'static str)]) -> Script {
     })
 }
 
-/// Sends this, whatever the daemon says, and then waits for it to go.
+/// Sends fixed packets regardless of the daemon's requests, then waits for the daemon to close the call.
 pub fn stubborn(packets: fn() -> Vec<Result<Packet, Status>>) -> Script {
     Arc::new(move |mut incoming, outgoing| {
         Box::pin(async move {
@@ -106,7 +106,7 @@ impl Secrets for FakeSession {
     }
 }
 
-/// What a client says when it opens a session.
+/// Returns the session handshake headers.
 pub fn headers(id: &str) -> HeaderMap {
     let mut headers = HeaderMap::new();
     headers.insert("x-docker-expose-session-uuid", id.parse().unwrap());
@@ -121,14 +121,14 @@ pub fn headers(id: &str) -> HeaderMap {
 }
 
 impl FakeSession {
-    /// Answers the daemon's calls on a connection.
+    /// Serves the daemon's calls on a connection.
     pub async fn serve(self, connection: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) {
         let routes = Routes::new(FileSyncServer::new(self.clone())).add_service(SecretsServer::new(self));
         let service = TowerToHyperService::new(routes.prepare());
         let _ = Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(connection), service).await;
     }
 
-    /// Opens a session and gives the daemon's side of it.
+    /// Opens a session and returns the daemon's handle to it.
     pub async fn open(self, sessions: &Sessions, id: &str) -> Session {
         let (client, daemon) = tokio::io::duplex(64 << 10);
         tokio::spawn(self.serve(client));

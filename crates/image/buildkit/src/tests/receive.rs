@@ -1,4 +1,4 @@
-//! A directory comes from a client that may be hostile.
+//! Tests of receiving directories, including from malicious clients.
 
 use super::backend::Files;
 use super::fake_session::{FakeSession, Script, entry, honest, packet, stubborn};
@@ -40,10 +40,10 @@ async fn what_does_not_belong_there_is_refused() {
     assert_eq!(violation(|| vec![packet(Type::Data, 0, b"x")]).await, Violation::Unasked);
     assert_eq!(violation(|| vec![packet(Type::Fin, 0, b"")]).await, Violation::Message);
     assert_eq!(violation(|| vec![packet(Type::Req, 0, b"")]).await, Violation::Message);
-    // The first ends the list, so there is no second.
+    // The first empty `Stat` ends the listing, so a second one is invalid.
     let two_ends = || vec![packet(Type::Stat, 0, b""), packet(Type::Stat, 0, b"")];
     assert_eq!(violation(two_ends).await, Violation::Message);
-    // A folder has no content that one could ask for.
+    // Content is never requested for a directory.
     let dir = || vec![entry("a", 1 << 31, 0), packet(Type::Data, 0, b"x")];
     assert_eq!(violation(dir).await, Violation::Unasked);
 }
@@ -52,7 +52,7 @@ async fn what_does_not_belong_there_is_refused() {
 async fn a_client_s_own_error_is_told() {
     let result = receive(stubborn(|| vec![packet(Type::Err, 0, b"open a: permission denied")])).await;
     let error = result.unwrap_err().to_string();
-    assert_eq!(error, r#"receive the directory "": the client says: open a: permission denied"#);
+    assert_eq!(error, r#"failed to receive the directory "": client error: open a: permission denied"#);
 }
 
 #[tokio::test]

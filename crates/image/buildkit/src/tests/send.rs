@@ -1,4 +1,4 @@
-//! Results go to a client.
+//! Tests of sending build outputs to a client.
 
 use crate::session::{Session, SessionError, SessionHandshake, Sessions};
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::io;
 use tokio::sync::mpsc;
 
-/// Takes calls without looking at gRPC, and tells how much came of each and whether it had an end.
+/// Opens a raw HTTP/2 session that reports each call's body size, or `None` if the call was aborted.
 async fn open(sessions: &Sessions) -> (Session, mpsc::UnboundedReceiver<Option<usize>>) {
     let (sender, calls) = mpsc::unbounded_channel();
     let (client, daemon) = tokio::io::duplex(1024);
@@ -36,10 +36,10 @@ async fn a_file_that_breaks_off_is_not_taken_for_whole() {
     let (session, mut calls) = open(&Sessions::default()).await;
     let part = || Ok(Bytes::from_static(b"part"));
     session.send_file(0, stream::iter([part(), part()])).await.unwrap();
-    // A message of four bytes has a head of five, its field one of two.
+    // Each 4-byte payload has a 5-byte gRPC prefix and a 2-byte field header.
     assert_eq!(calls.recv().await, Some(Some(22)));
     let breaks = stream::once(async {
-        // Everything runs on one thread, so the first part arrives meanwhile.
+        // The runtime is single-threaded, so yielding lets the first chunk arrive.
         for _ in 0..100 {
             tokio::task::yield_now().await;
         }
