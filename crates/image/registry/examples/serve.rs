@@ -1,4 +1,5 @@
-//! Serves a registry: `cargo run -p gantry-registry --example serve -- <folder> <address:port>`, until interrupted.
+//! Runs a registry until interrupted: `cargo run -p gantry-registry --example serve -- <directory>
+//! <address:port>`.
 
 use std::error::Error;
 
@@ -10,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
     let (Some(dir), Some(address)) = (arguments.next(), arguments.next()) else {
-        return Err("usage: serve <folder> <address:port>".into());
+        return Err("usage: serve <directory> <address:port>".into());
     };
     let registry = Registry::open(dir)?;
     let listener = TcpListener::bind(address).await?;

@@ -1,7 +1,8 @@
-//! Access: who may do what at the registry, and which challenge a client without the right gets.
+//! Registry authentication and authorization, including `WWW-Authenticate` challenges.
 //!
-//! A registry is open to everybody, or to users with a password ([`Users`]), or to clients with an issuer's
-//! token ([`Tokens`]). A [`ExternalAuthorizer`] with users decides about everything that these settings do not allow in so many words.
+//! A registry is either open, protected by passwords ([`Users`]) or protected by bearer tokens ([`Tokens`]).
+//! If an [`ExternalAuthorizer`] has users, it decides every request that these settings do not explicitly
+//! allow.
 
 use std::sync::Arc;
 
@@ -20,38 +21,38 @@ pub use htpasswd::{HtpasswdError, Users};
 use token::TokenRefusal;
 pub use token::{TokenError, Tokens};
 
-/// Who may use the registry.
+/// Access control settings of a registry.
 #[derive(Debug, Default)]
 pub struct Access {
-    /// How clients show who they are.
+    /// How clients authenticate.
     pub method: AuthMethod,
-    /// Whether everybody may read repositories whose names they know. Credentials that a client sends are
-    /// checked anyway.
+    /// Whether anonymous clients may pull from repositories (but not list them). Credentials are still
+    /// verified if a client sends them.
     pub anonymous_pull: bool,
-    /// Who else has users for it.
+    /// An additional source of users and permissions.
     pub authorizer: Option<Arc<dyn ExternalAuthorizer>>,
 }
 
-/// How clients show who they are.
+/// A client authentication method.
 #[derive(Debug, Default)]
 pub enum AuthMethod {
-    /// Not at all: everybody may do everything.
+    /// No authentication: every client has full access.
     #[default]
     Open,
-    /// By name and password; users may do everything.
+    /// Basic authentication: every user has full access.
     Users(Users),
-    /// By a token that says what they may do.
+    /// Bearer token authentication: the token lists the permitted actions.
     Tokens(Tokens),
 }
 
-/// What a request wants to do.
+/// The access that a request requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RequiredAccess {
-    /// To learn that this is a registry and that the credentials are right.
+    /// The `/v2/` endpoint, which clients use to detect a registry and verify credentials.
     Base,
     /// The list of all repositories.
     Catalog,
-    /// Something with repositories.
+    /// Actions on specific repositories.
     Repositories(Vec<Scope>),
 }
 
@@ -74,7 +75,7 @@ impl RequiredAccess {
         }
     }
 
-    /// In the terms of the token specification: `repository:NAME:pull,push …`.
+    /// Formats the access as a token scope, such as `repository:NAME:pull,push`.
     fn scope(&self) -> Option<String> {
         match self {
             RequiredAccess::Base => None,
@@ -90,7 +91,7 @@ impl RequiredAccess {
 }
 
 impl Access {
-    /// Refuses who may not. `knock` has no client yet.
+    /// Authenticates and authorizes a request. `knock.client` is ignored and derived from `authorization`.
     pub(crate) async fn admit(
         &self,
         wanted: &RequiredAccess,
@@ -113,14 +114,14 @@ impl Access {
             (_, Some((user, password))) => Client::Password { user, password },
             (_, None) => Client::Anonymous,
         };
-        // Nobody notes a pull, so it need not wait for a warden who is not ready.
+        // Pulls are not audited, so they need not wait for an authorizer that is not ready.
         if matches!((&client, knock.action), (Client::Own { refusal: None, .. }, AccessAction::Pull(_))) {
             return Ok(Box::new(Unrestricted));
         }
         authorizer.admit(AccessRequest { client, ..knock }).await
     }
 
-    /// Decides by the registry's own settings.
+    /// Checks a request against the registry's own settings, without the external authorizer.
     async fn check(
         &self,
         wanted: &RequiredAccess,
@@ -162,7 +163,8 @@ impl Access {
     }
 }
 
-/// The name and the password in a header. A bearer's token is a password without a name.
+/// Extracts the username and password from an `Authorization` header. A bearer token is returned as a
+/// password with an empty username.
 fn credentials(authorization: &HeaderValue) -> Option<(String, String)> {
     let (scheme, value) = authorization.to_str().ok()?.split_once(' ')?;
     match scheme.to_ascii_lowercase().as_str() {
@@ -172,7 +174,7 @@ fn credentials(authorization: &HeaderValue) -> Option<(String, String)> {
     }
 }
 
-/// Reads what follows `Basic` (RFC 7617).
+/// Decodes `Basic` credentials (RFC 7617).
 fn name_and_password(value: &str) -> Option<(String, String)> {
     let decoded = String::from_utf8(STANDARD.decode(value.trim()).ok()?).ok()?;
     let (user, password) = decoded.split_once(':')?;

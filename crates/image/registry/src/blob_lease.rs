@@ -1,8 +1,8 @@
-//! A claim keeps a blob that no manifest refers to yet. A push under way has sent the blob, or was told that
-//! it is here.
+//! Leases that protect blobs from garbage collection until a manifest references them.
 //!
-//! A claim ends with the manifest that it was made for, so content that is replaced or deleted later can go
-//! at once. Claims are in memory. After a restart the files' times protect older blobs.
+//! A push acquires a lease when it uploads a blob or learns that the blob already exists. The lease ends when
+//! the manifest arrives, so content that is later replaced or deleted can be collected immediately. Leases
+//! are kept in memory; blobs written before a restart are protected by their modification time.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -12,10 +12,10 @@ use gantry_model::digest::Digest;
 
 use crate::repository::Name;
 
-/// The longest tick that Linux is built with (HZ=100).
+/// The longest timer tick that Linux supports (HZ=100).
 const MAX_KERNEL_TICK: Duration = Duration::from_millis(10);
 
-/// The claims of all pushes.
+/// The blob leases of all in-progress pushes.
 #[derive(Debug)]
 pub(crate) struct BlobLeases {
     opened: SystemTime,
@@ -25,7 +25,7 @@ pub(crate) struct BlobLeases {
 #[derive(Debug, Default)]
 struct State {
     leases: HashMap<Digest, BTreeMap<Name, Instant>>,
-    /// What manifests refer to since a collection began to look for unused blobs.
+    /// Digests newly referenced since the current garbage collection started; `None` between runs.
     referred: Option<HashSet<Digest>>,
 }
 
@@ -36,16 +36,15 @@ impl BlobLeases {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Each change is one call on a map.
         self.state.lock()
     }
 
-    /// A push to this repository relies on the blob.
+    /// Leases a blob for a push to repository `name`.
     pub fn make(&self, name: &Name, digest: &Digest) {
         self.state().leases.entry(*digest).or_default().insert(name.clone(), Instant::now());
     }
 
-    /// A manifest of this repository refers to these blobs and manifests.
+    /// Releases the repository's leases on `digests`, which a manifest now references.
     pub fn fulfil<'a>(&self, name: &Name, digests: impl Iterator<Item = &'a Digest>) {
         let mut state = self.state();
         for digest in digests {
@@ -61,12 +60,12 @@ impl BlobLeases {
         }
     }
 
-    /// A collection begins.
+    /// Starts tracking new references for a garbage collection run.
     pub fn watch(&self) {
         self.state().referred = Some(HashSet::new());
     }
 
-    /// A collection has ended. Claims older than `grace` belong to pushes that were given up.
+    /// Stops tracking references and drops leases older than `grace`, which belong to abandoned pushes.
     pub fn end_watch(&self, grace: Duration) {
         let mut state = self.state();
         state.referred = None;
@@ -76,7 +75,8 @@ impl BlobLeases {
         });
     }
 
-    /// Whether a push within the last `grace` needs this; `touched` is the time of its file.
+    /// Returns whether a push within the last `grace` depends on the blob. `touched` is the blob's
+    /// modification time.
     pub fn holds(&self, digest: &Digest, touched: SystemTime, grace: Duration) -> bool {
         let state = self.state();
         let claimed =

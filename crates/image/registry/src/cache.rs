@@ -1,7 +1,8 @@
-//! A cache has what clients have pulled through it from an upstream registry.
+//! Pull-through cache for an upstream registry.
 //!
-//! What a digest names is fetched once. A tag is looked up at the upstream each time. If the upstream fails or is slow,
-//! the cache serves what it has. A manifest is stored before its blobs, which come when they are asked for.
+//! Content addressed by digest is fetched once, while tags are resolved upstream on every request. If the
+//! upstream fails or is slow, the cached copy is served. A manifest is stored before its blobs, which are
+//! fetched on demand.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,16 +19,16 @@ mod fill;
 
 type Result<T> = std::result::Result<T, Problem>;
 
-/// How long the upstream may take, if the cache has an answer of its own.
+/// How long to wait for the upstream when a cached copy is available.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time of a manifest's last use is written no more often.
+/// Minimum interval between updates of a manifest's last-used time.
 const TOUCH_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// What a registry has as a cache.
+/// State of a pull-through cache.
 #[derive(Debug)]
 pub(crate) struct Cache {
     pub link: RemoteClient,
-    /// How long an image stays after its last pull.
+    /// How long an image is kept after its last pull.
     pub keep: Duration,
     fills: fill::Fills,
 }
@@ -37,15 +38,15 @@ impl Cache {
         Cache { link, keep, fills: Default::default() }
     }
 
-    /// The upstream's answer, or else the cache's own, if it has one.
+    /// Awaits the upstream request `asked`, falling back to the cached value `own` on error or timeout.
     async fn or_own<T>(&self, asked: impl Future<Output = Result<T>>, own: Option<T>) -> Result<T> {
         let Some(own) = own else { return asked.await };
         let reason = match tokio::time::timeout(UPSTREAM_TIMEOUT, asked).await {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(problem)) => problem.to_string(),
-            Err(_) => format!("no answer within {UPSTREAM_TIMEOUT:?}"),
+            Err(_) => format!("no response within {UPSTREAM_TIMEOUT:?}"),
         };
-        tracing::warn!(upstream = %self.link.remote, reason, "the cache serves what it has");
+        tracing::warn!(upstream = %self.link.remote, reason, "upstream request failed; serving cached content");
         Ok(own)
     }
 
@@ -70,7 +71,7 @@ impl Cache {
             if let Err(problem) =
                 registry.blocking(move |registry| registry.touch_manifest(&name, &digest)).await
             {
-                tracing::warn!(%problem, "note the use of a cached image");
+                tracing::warn!(%problem, "failed to update the last-used time of a cached image");
             }
         }
         Ok(served)
@@ -99,7 +100,8 @@ impl Cache {
         registry.find(name, selector).await
     }
 
-    /// The tags of a repository, sorted; `None` if there is no such repository. `own` are those that are here.
+    /// Returns the sorted upstream tags, or `None` if the repository does not exist. Falls back to the cached
+    /// tags in `own`.
     pub async fn tags(&self, name: &Name, own: Option<Vec<String>>) -> Result<Option<Vec<String>>> {
         let asked =
             async { self.link.peer(name).await?.tags().await.map_err(|error| self.link.failed(error)) };
@@ -108,7 +110,7 @@ impl Cache {
         Ok(tags)
     }
 
-    /// Fetches the manifests that are about a subject, such as its signatures.
+    /// Fetches the referrers of `subject`, such as its signatures.
     pub async fn fetch_referrers(
         &self,
         registry: &Arc<Registry>,

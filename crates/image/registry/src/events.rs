@@ -1,30 +1,30 @@
-//! News: what has changed in a registry, for whoever wants to tell it.
+//! Change notifications for registry subscribers.
 
 use crate::Registry;
 use tokio::sync::broadcast;
 
-/// A listener that falls behind by more than this loses the oldest news.
+/// A subscriber that lags by more than this many events loses the oldest ones.
 pub(crate) const CHANNEL_CAPACITY: usize = 256;
 
-/// A change that was made.
+/// A change to the registry's content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RegistryEvent {
     /// A manifest was pushed, as `REPOSITORY:TAG` or `REPOSITORY@DIGEST`.
     Pushed(String),
     /// A tag or a manifest was deleted.
     Deleted(String),
-    /// A collection has freed so many bytes.
+    /// Garbage collection freed this many bytes.
     Collected(u64),
 }
 
 impl Registry {
-    /// The changes from now on.
+    /// Subscribes to future events.
     pub fn subscribe(&self) -> broadcast::Receiver<RegistryEvent> {
         self.events.subscribe()
     }
 
     pub(crate) fn notify(&self, news: RegistryEvent) {
-        // It fails only if nobody listens.
+        // Sending fails only if there are no subscribers.
         drop(self.events.send(news));
     }
 }

@@ -1,11 +1,12 @@
-//! Collection of garbage: mark everything that manifests refer to, then sweep the rest, while pushes and
-//! pulls continue.
+//! Online mark-and-sweep garbage collection. Pushes and pulls continue while it runs.
 //!
-//! First, manifests are removed that the retention does not keep. Marking then runs beside everything else.
-//! The sweep removes blobs one by one, each through the gate. It spares a blob
-//! that a push relies on, or that a manifest has referred to since the marking. At the end, repositories
-//! forget blobs that are not theirs, and empty repositories are removed. A storage that fails ends the collection: what
-//! can't be read is never taken for missing.
+//! 1. Remove the manifests that the retention policy does not keep.
+//! 2. Mark everything that the remaining manifests reference.
+//! 3. Sweep unmarked blobs one at a time under the GC lock, skipping blobs that are leased or were referenced
+//!    after marking began.
+//! 4. Remove unused blob links and empty repositories.
+//!
+//! A storage error aborts the run, so unreadable data is never treated as missing.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, SystemTime};
@@ -19,13 +20,15 @@ use crate::repository::Name;
 
 type Result<T> = std::result::Result<T, Problem>;
 
-/// Which manifests stay although no tag leads to them: young ones, and the newest of each repository.
-/// Everything that they refer to, and everything about them (signatures, attestations), stays with them.
+/// Retention policy for untagged manifests.
+///
+/// A manifest is kept if it is younger than `age` or among the `newest` in its repository. The content it
+/// references and its referrers (signatures, attestations) are kept with it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
-    /// How long after the last tag went.
+    /// How long a manifest is kept after losing its last tag.
     pub age: Duration,
-    /// How many in each repository, whatever their age.
+    /// Number of untagged manifests to keep per repository regardless of age.
     pub newest: usize,
 }
 
@@ -35,44 +38,56 @@ impl Retention {
     }
 }
 
-/// What a collection removed.
+/// The result of a garbage collection run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GcReport {
-    /// Manifests without a tag.
+    /// Number of untagged manifests removed.
     pub manifests: u64,
-    /// Blobs.
+    /// Number of blobs removed.
     pub blobs: u64,
-    /// Their size.
+    /// Total size of the removed blobs in bytes.
     pub bytes: u64,
-    /// Unreferenced blobs that stay for pushes under way.
+    /// Number of unreferenced blobs kept for in-progress pushes.
     pub spared: u64,
-    /// Names of empty repositories.
+    /// Number of empty repositories removed.
     pub repositories: u64,
-    /// Remains of abandoned uploads in a bucket.
+    /// Number of abandoned uploads removed from the bucket.
     pub uploads: u64,
 }
 
-/// What a collection would free.
+/// Storage that garbage collection would free.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reclaimable {
-    /// Blobs.
+    /// Number of removable blobs.
     pub blobs: u64,
-    /// Their size.
+    /// Total size of the removable blobs in bytes.
     pub bytes: u64,
 }
 
 impl Registry {
-    /// Removes blobs that no manifest refers to and that no push within the last `grace` relies on. If the
-    /// options say so, it also removes manifests that have long been without a tag. Uploads that were idle
-    /// for as long end too. Blocks.
+    /// Runs garbage collection. Performs blocking I/O.
+    ///
+    /// Removes unreferenced blobs that no push has used within `grace`, uploads that have been idle for
+    /// `grace`, and untagged manifests that the configured retention policy does not keep.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Problem::ReadOnly`] for a read-only registry. Also fails if the bucket lease cannot be
+    /// acquired or the storage cannot be read or modified.
     pub fn collect(&self, grace: Duration) -> Result<GcReport> {
         self.collect_by(grace, self.options.untagged)
     }
 
-    /// As [`Registry::collect`], with another retention than the options have.
+    /// Runs [`Registry::collect`] with `untagged` in place of the configured retention policy.
+    ///
+    /// # Errors
+    ///
+    /// Fails under the same conditions as [`Registry::collect`].
     pub fn collect_by(&self, grace: Duration, untagged: Option<Retention>) -> Result<GcReport> {
         if self.is_read_only {
-            return Err(Problem::ReadOnly("it is read-only, and leaves collections to the one that writes"));
+            return Err(Problem::ReadOnly(
+                "it is read-only; run garbage collection on the registry that writes to the storage",
+            ));
         }
         let _alone = self.collecting.lock();
         self.uploads.expire(grace);
@@ -85,7 +100,11 @@ impl Registry {
         done
     }
 
-    /// What [`Registry::collect`] would free now. Blocks.
+    /// Returns how much [`Registry::collect`] would free. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the repositories, manifests or blobs cannot be read from storage.
     pub fn reclaimable(&self, grace: Duration) -> Result<Reclaimable> {
         let mut live = HashSet::new();
         for name in self.repositories.names()? {
@@ -107,7 +126,8 @@ impl Registry {
         Ok(waste)
     }
 
-    /// In a cache the time of a manifest is that of its last pull, and tags keep nothing.
+    /// Returns the effective retention policy. In a cache, age counts from the last pull and tags do not
+    /// protect a manifest.
     fn retention(&self, untagged: Option<Retention>) -> Option<Retention> {
         self.cache.as_ref().map(|cache| Retention { age: cache.keep, newest: 0 }).or(untagged)
     }
@@ -146,7 +166,7 @@ impl Registry {
         Ok(done)
     }
 
-    /// Everything that a repository's manifests refer to. A manifest that is damaged keeps only itself alive.
+    /// Returns the references of each manifest in a repository. A corrupt manifest has no references.
     fn references_in(&self, name: &Name) -> Result<HashMap<Digest, References>> {
         let mut found = HashMap::new();
         for digest in self.repositories.manifests(name)? {
@@ -166,12 +186,12 @@ impl Registry {
         Ok(SweepOutcome::Removed(stat.size))
     }
 
-    /// Whether a push relies on a blob that is there.
+    /// Returns whether the blob exists and is leased by a push.
     fn is_leased(&self, digest: &Digest, grace: Duration) -> Result<bool> {
         Ok(self.storage.stat(digest)?.is_some_and(|stat| self.blob_leases.holds(digest, stat.time, grace)))
     }
 
-    /// A repository forgets the blobs that its own manifests do not refer to.
+    /// Unlinks the blobs that none of the repository's manifests reference.
     fn drop_links(&self, name: &Name, own: &HashSet<Digest>, grace: Duration) -> Result<()> {
         for digest in self.repositories.blobs(name)?.into_iter().filter(|digest| !own.contains(digest)) {
             let Some(_pass) = self.gc_lock.take(digest) else { continue };
@@ -182,7 +202,7 @@ impl Registry {
         Ok(())
     }
 
-    /// The manifests that neither a tag nor the retention keeps. Only in a cache they have tags.
+    /// Returns the expired manifests with their tags. Tagged manifests expire only in a cache.
     fn unkept(
         &self,
         name: &Name,
@@ -212,13 +232,13 @@ impl Registry {
         Ok(unkept)
     }
 
-    /// Whether an untagged manifest must stay for now, whatever refers to it.
+    /// Returns whether an untagged manifest must be skipped because it is recent, leased or already removed.
     fn stays(&self, name: &Name, digest: &Digest, retention: &Retention, grace: Duration) -> Result<bool> {
         let manifest = self.repositories.manifest(name, digest)?;
         Ok(manifest.is_none_or(|(_, time)| retention.is_young(time)) || self.is_leased(digest, grace)?)
     }
 
-    /// Forgets manifests that neither a tag nor the retention keeps.
+    /// Removes expired manifests and returns their number.
     fn drop_unkept(
         &self,
         name: &Name,
@@ -229,7 +249,8 @@ impl Registry {
         let mut dropped = 0;
         for (digest, tags) in self.unkept(name, all, retention, grace)? {
             let Some(_pass) = self.gc_lock.take(digest) else { continue };
-            // Somebody may have come for it meanwhile. The claims know of each tag since the collection began.
+            // A client may have used the manifest in the meantime. The leases record every tag written since
+            // this run began.
             if !self.stays(name, &digest, retention, grace)? {
                 self.forget_manifest(
                     name,
@@ -244,7 +265,7 @@ impl Registry {
     }
 }
 
-/// Manifests and everything that they refer to.
+/// Returns the digests of the manifests and of everything they reference.
 fn with_references(all: HashMap<Digest, References>) -> impl Iterator<Item = Digest> {
     all.into_iter().flat_map(|(digest, found)| found.blobs.into_iter().chain(found.manifests).chain([digest]))
 }
@@ -255,8 +276,8 @@ enum SweepOutcome {
     Gone,
 }
 
-/// The untagged manifests that stand for themselves: no index contains them, and they are about nothing that
-/// is here.
+/// Returns the top-level untagged manifests: those that are neither in an index nor referrers of a stored
+/// manifest.
 fn untagged_tops(all: &HashMap<Digest, References>, tagged: &HashSet<Digest>) -> Vec<Digest> {
     let children: HashSet<&Digest> = all.values().flat_map(|found| &found.manifests).collect();
     let alone = |(digest, found): &(&Digest, &References)| {
@@ -266,7 +287,7 @@ fn untagged_tops(all: &HashMap<Digest, References>, tagged: &HashSet<Digest>) ->
     all.iter().filter(alone).map(|(digest, _)| *digest).collect()
 }
 
-/// Manifests, those that they refer to, those that are about them, and so on.
+/// Returns the transitive closure of `kept` over child manifests and referrers.
 fn reachable_from(all: &HashMap<Digest, References>, mut kept: HashSet<Digest>) -> HashSet<Digest> {
     let mut about: HashMap<Digest, Vec<Digest>> = HashMap::new();
     for (digest, found) in all {

@@ -1,14 +1,14 @@
-//! A gate stands between those who rely on a thing and the collector who removes it.
+//! Per-key lock between the users of an object and the garbage collector.
 //!
-//! It works for each thing by itself. The collector never waits, and others wait only for the removal of their own thing.
-//! So a slow storage makes a collection slow, and nothing else.
+//! The collector never waits, and users wait only while the object they need is being removed. Slow storage
+//! therefore slows down garbage collection without stalling other requests.
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::Arc;
 
-/// A gate for things with keys of one type.
+/// A lock with shared (`keep`) and exclusive (`take`) access per key.
 #[derive(Debug)]
 pub(crate) struct GcLock<K>(Arc<Shared<K>>);
 
@@ -24,7 +24,7 @@ enum State {
     Leaving,
 }
 
-/// Holds things until it is dropped.
+/// A guard that releases its keys on drop.
 #[derive(Debug)]
 pub(crate) struct GcGuard<K: Eq + Hash> {
     shared: Arc<Shared<K>>,
@@ -42,7 +42,7 @@ impl<K: Clone + Eq + Hash> GcLock<K> {
         GcLock(Arc::new(Shared { entries: Mutex::default(), removed: Condvar::new() }))
     }
 
-    /// Keeps the collector from these things. Blocks while one of them is being removed.
+    /// Protects `keys` from garbage collection. Blocks while any of them is being removed.
     pub fn keep(&self, keys: impl IntoIterator<Item = K>) -> GcGuard<K> {
         let keys: Vec<K> = keys.into_iter().collect();
         let mut things = self.0.entries();
@@ -55,7 +55,7 @@ impl<K: Clone + Eq + Hash> GcLock<K> {
         GcGuard { shared: Arc::clone(&self.0), keys }
     }
 
-    /// Takes a thing for its removal, unless somebody keeps it.
+    /// Locks `key` for removal, or returns `None` if it is in use.
     pub fn take(&self, key: K) -> Option<GcGuard<K>> {
         let mut things = self.0.entries();
         if things.contains_key(&key) {
@@ -65,7 +65,7 @@ impl<K: Clone + Eq + Hash> GcLock<K> {
         Some(GcGuard { shared: Arc::clone(&self.0), keys: vec![key] })
     }
 
-    /// Whether anybody has a pass for a thing.
+    /// Returns whether any guard holds `key`.
     pub fn is_held(&self, key: &K) -> bool {
         self.0.entries().contains_key(key)
     }

@@ -1,4 +1,4 @@
-//! Requests and answers of the distribution specification.
+//! HTTP handlers for the OCI distribution specification.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -35,11 +35,11 @@ const UPLOAD_ID: HeaderName = HeaderName::from_static("docker-upload-uuid");
 const SUBJECT: HeaderName = HeaderName::from_static("oci-subject");
 const FILTERS: HeaderName = HeaderName::from_static("oci-filters-applied");
 
-/// The most names in one answer. A client that asks for more gets this many, and a link to the rest.
+/// Maximum page size for listings. Larger requests are truncated and get a `Link` header for the next page.
 const MAX_PAGE: usize = 1000;
 
 pub(crate) fn router(registry: Arc<Registry>, access: Arc<Access>) -> axum::Router {
-    // Health checks that were written for Docker's registry ask for `/` without credentials.
+    // Health checks written for Docker's registry request `/` without credentials.
     let alive = axum::routing::get(|| async { StatusCode::OK });
     axum::Router::new().route("/", alive).fallback(handle).with_state((registry, access))
 }
@@ -54,7 +54,7 @@ async fn handle(
     response
 }
 
-/// What a path names.
+/// The resource that a request path identifies.
 #[derive(Debug, PartialEq, Eq)]
 enum Resource {
     Base,
@@ -68,7 +68,7 @@ enum Resource {
 }
 
 impl Resource {
-    /// Repository names contain slashes, so paths are read from their end.
+    /// Parses a request path from its end, because repository names contain slashes.
     fn parse(path: &str) -> Result<Resource> {
         let path = percent_decode_str(path).decode_utf8().map_err(|_| Problem::NameInvalid)?;
         let rest = path.strip_prefix("/v2").ok_or(Problem::NotFound)?;
@@ -106,7 +106,7 @@ impl Resource {
 }
 
 impl Resource {
-    /// What a request with this method is about to do.
+    /// Returns the access required to use `method` on this resource.
     fn wanted(&self, method: &Method, uri: &Uri) -> RequiredAccess {
         let name = match self {
             Resource::Base => return RequiredAccess::Base,
@@ -126,14 +126,14 @@ impl Resource {
         };
         let mut scopes = vec![Scope { repository: name.as_str().to_owned(), actions }];
         let source = query(uri, "from").filter(|_| matches!(self, Resource::Uploads(_)));
-        // A mounted blob is read from the other repository.
+        // A cross-repository mount needs pull access to the source.
         if let Some(source) = source.and_then(|source| Name::parse(&source).ok()) {
             scopes.push(Scope { repository: source.as_str().to_owned(), actions: PULL });
         }
         RequiredAccess::Repositories(scopes)
     }
 
-    /// The same, for a warden.
+    /// Converts the required access into an action for the external authorizer.
     fn action<'a>(&self, wanted: &'a RequiredAccess) -> AccessAction<'a> {
         let RequiredAccess::Repositories(scopes) = wanted else {
             return if *wanted == RequiredAccess::Base { AccessAction::LogIn } else { AccessAction::List };
@@ -159,7 +159,8 @@ async fn guarded(registry: Arc<Registry>, access: &Access, request: Request) -> 
     };
     let pass: Arc<dyn Authorization> =
         match (access.admit(&wanted, request.headers().get(AUTHORIZATION), knock).await, &resource) {
-            // A push begins so, and this answer has no body for the reason. The upload that follows has one.
+            // A push starts with HEAD, whose response has no body to carry the reason. Deny the subsequent
+            // upload instead.
             (Err(Problem::Denied(_)), Resource::Blob(_, digest)) if request.method() == Method::HEAD => {
                 return Err(Problem::BlobUnknown(digest.to_string()));
             }
@@ -180,7 +181,7 @@ async fn admitted(
         Method::GET | Method::HEAD => route(registry, resource, pass, request).await,
         _ if registry.is_read_only => Err(Problem::ReadOnly("it is read-only")),
         Method::POST | Method::PUT if registry.cache.is_some() => Err(Problem::ReadOnly("it is a cache")),
-        // A change goes on if its client leaves, so that an upload keeps what has arrived.
+        // Run writes in their own task so that an upload keeps the received data if the client disconnects.
         _ => {
             let done = gantry_task::spawn(route(registry, resource, pass, request)).await;
             done.map_err(|error| Problem::Storage(Box::new(error)))?
@@ -236,7 +237,7 @@ async fn route(
     }
 }
 
-/// The value of a query parameter, decoded.
+/// Returns the decoded value of a query parameter.
 fn query(uri: &Uri, name: &str) -> Option<String> {
     let pairs = uri.query()?.split('&');
     let found = pairs.filter_map(|pair| pair.split_once('=')).find(|(key, _)| *key == name)?;
@@ -244,7 +245,7 @@ fn query(uri: &Uri, name: &str) -> Option<String> {
 }
 
 fn value(text: &str) -> HeaderValue {
-    // Digests, ids, validated names and numbers only.
+    // Callers pass only digests, IDs, validated names and numbers, which are valid header values.
     HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
@@ -253,7 +254,7 @@ fn digest_of(text: Option<String>) -> Result<Digest> {
     Digest::parse(&text).map_err(|error| Problem::DigestInvalid(error.to_string()))
 }
 
-/// The size of a blob and its bytes, and whether the storage has them.
+/// Returns a blob's size, its data source and whether it is already in storage.
 async fn find_blob(
     registry: &Arc<Registry>,
     name: &Name,
@@ -297,12 +298,12 @@ async fn get_blob(
         response.headers_mut().insert(CONTENT_RANGE, value(&format!("bytes */{size}")));
         return Ok(response);
     }
-    // S3 sends only one part for each request, and has other tags than the registry.
+    // S3 serves only one range per request, and its ETags differ from the registry's.
     let is_plain =
         !matches!(&asked, RequestedRange::Parts(parts) if parts.len() > 1) && !headers.contains_key(IF_RANGE);
     let redirects = registry.options.redirect && is_stored && is_plain && !head;
     if let Some(address) = redirects.then(|| registry.storage.address(&digest)).flatten() {
-        // The address expires.
+        // The presigned URL expires, so it must not be cached.
         let unstored = HeaderValue::from_static("no-store");
         let headers =
             [(LOCATION, value(&address)), (DIGEST, value(&digest.to_string())), (CACHE_CONTROL, unstored)];
@@ -339,7 +340,8 @@ async fn start_upload(
         let digest = digest_of(Some(mount))?;
         let from = query(request.uri(), "from").map(|from| Name::parse(&from)).transpose()?;
         let target = name.clone();
-        // Clients try sources by themselves. One that they may not read is as one without the blob, so they send it.
+        // Clients guess mount sources. Treat an unreadable source as lacking the blob, so that the client
+        // uploads it.
         let is_seen = pass.sees(from.as_ref().unwrap_or(&name).as_str());
         if is_seen
             && registry.blocking(move |registry| registry.mount(&target, &digest, from.as_ref())).await?
@@ -351,9 +353,9 @@ async fn start_upload(
     let target = name.clone();
     let id = registry.blocking(move |registry| registry.start_upload(&target)).await?;
     let Some(digest) = digest else { return Ok(progress(&name, &id, 0, StatusCode::ACCEPTED)) };
-    // The whole blob in one request.
+    // Monolithic upload: the request body is the whole blob.
     let done = finish(&registry, &name, registry.open_upload(&name, &id)?, digest, request.into_body()).await;
-    // The client never learnt the upload's address, so nobody can continue it.
+    // The client never received the upload URL, so the session cannot be resumed.
     if let Ok(open) = registry.open_upload(&name, &id) {
         registry.cancel_upload(open);
     }
@@ -400,7 +402,7 @@ async fn upload(
     }
 }
 
-/// If `Content-Range: <start>-<end>` is given, it must continue the present content and match the length.
+/// Checks that `Content-Range`, if present, starts at the upload's offset and matches `Content-Length`.
 fn check_chunk(request: &Request, open: &OpenUpload) -> Result<()> {
     let Some(range) = request.headers().get(CONTENT_RANGE) else { return Ok(()) };
     let malformed = || Problem::UploadInvalid("malformed Content-Range".to_owned());
@@ -491,7 +493,7 @@ async fn put_manifest(
     Ok(response)
 }
 
-/// The requested part of a sorted list, and the start of the next part.
+/// Returns the requested page of a sorted list and the `Link` header for the next page.
 fn page(uri: &Uri, all: Vec<String>) -> Result<(Vec<String>, Option<HeaderValue>)> {
     let wanted = match query(uri, "n") {
         None => usize::MAX,
@@ -523,7 +525,7 @@ async fn catalog(registry: Arc<Registry>, pass: &dyn Authorization, uri: Uri) ->
     let filled = |registry: &Registry| {
         let mut names = Vec::new();
         for name in registry.repositories.names()? {
-            // Before the first manifest and after the last one, the repository has no content.
+            // Hide repositories that have no manifests.
             if !registry.repositories.manifests(&name)?.is_empty() {
                 names.push(name.as_str().to_owned());
             }

@@ -1,15 +1,41 @@
-//! An OCI registry: the server side of the distribution specification 1.1, over a folder or a bucket of S3.
+//! An OCI registry (distribution specification 1.1) backed by a directory or an S3 bucket.
 //!
-//! Map: `storage` keeps blobs and records. [`repository`] records what belongs to which repository. [`upload`] receives
-//! blobs. [`manifest`] checks and stores manifests. [`gc`] removes unreferenced content during service; `claim`
-//! knows what pushes under way rely on, and `gate` keeps the two apart. The `http` module reads requests and writes
-//! answers, and `range` writes answers with parts of blobs. [`problem`] has the specification's error codes,
-//! [`access`] the rights, and [`tls`] the certificate. [`remote`] reaches other registries: `cache` fetches from one, and
-//! `replication` sends them what is in their `outbox`. `news` tells the daemon what has changed.
+//! [`Registry::open_with`] opens a [`Registry`] as an origin with optional replicas, a pull-through cache or
+//! a read-only server (see [`Role`]). [`Registry::serve`] runs it on a listener.
 //!
-//! Tasks (`serve`): one per connection; a timer that collects garbage; one that renews the lease on a bucket; one for each
-//! replica; with TLS one that accepts, and one for each handshake. All end with the stop signal. A change and a cache's
-//! download have a task each, which goes on if the client leaves.
+//! # Modules
+//!
+//! - Storage: `storage` holds blobs and records, and [`repository`] tracks the content of each repository.
+//! - Pushes: [`upload`] receives blobs, and [`manifest`] validates and stores manifests.
+//! - Garbage collection: [`gc`] runs online; `blob_lease` and `gc_lock` protect concurrent pushes from it.
+//! - HTTP: `http` and `range` handle requests, [`problem`] defines the error codes, [`access`] authenticates
+//!   clients, and [`tls`] loads the certificate.
+//! - Other registries: [`remote`] connects to them, `cache` pulls from an upstream, and `replication` sends
+//!   the changes queued in `outbox`.
+//! - Notifications: `events` reports changes to the daemon.
+//!
+//! # Invariants
+//!
+//! - A blob becomes visible only after its digest is verified.
+//! - A pushed manifest is accepted only if the content it references exists.
+//! - Only one registry writes to a storage at a time.
+//!
+//! # Tasks
+//!
+//! Serving runs one task per connection and per replica, and timers for garbage collection and bucket lease
+//! renewal. TLS adds an accept task and one task per handshake. All of them stop on shutdown. Writes and
+//! cache downloads have their own tasks, which continue if the client disconnects.
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_registry::Registry;
+//!
+//! let dir = tempfile::tempdir()?;
+//! let registry = Registry::open(dir.path())?;
+//! assert_eq!(registry.usage()?.repositories, 0);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
@@ -55,17 +81,17 @@ use storage::{BucketStorage, DirStorage, Storage};
 pub use tls::Tls;
 use upload::Uploads;
 
-/// How a registry looks after itself.
+/// Garbage collection and blob delivery settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Between two collections of garbage.
+    /// Interval between garbage collection runs.
     pub collect_every: Duration,
-    /// How long a blob is kept for the push that brought it. A push may take this long.
+    /// How long an uploaded blob is kept before a manifest references it. This limits the duration of a push.
     pub blob_grace: Duration,
-    /// Which untagged manifests are kept; all of them if `None`. Services are pinned by digest, so choose an
-    /// age longer than any rollout.
+    /// Retention policy for untagged manifests; `None` keeps all of them. Services are pinned by digest, so
+    /// choose an age longer than any rollout.
     pub untagged: Option<Retention>,
-    /// Whether clients are sent to the bucket for blobs, with a signed address.
+    /// Whether blob downloads are redirected to a presigned URL of the bucket.
     pub redirect: bool,
 }
 
@@ -76,19 +102,19 @@ impl Default for Options {
     }
 }
 
-/// What a registry is for.
+/// The operating mode of a registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It takes pushes, and copies them to these registries.
+    /// Accepts pushes and replicates them to the given registries.
     Origin(Vec<Remote>),
-    /// It fetches what clients pull.
+    /// Acts as a pull-through cache.
     Cache {
-        /// From where.
+        /// The registry to fetch missing content from.
         upstream: Remote,
-        /// How long an image stays after its last pull.
+        /// How long an image is kept after its last pull.
         keep: Duration,
     },
-    /// It only serves pulls. Any number of these can share a bucket with the registry that writes.
+    /// Serves pulls only. Any number of read-only registries can share a bucket with one writer.
     ReadOnly,
 }
 
@@ -98,74 +124,86 @@ impl Default for Role {
     }
 }
 
-/// All that a registry is opened with.
+/// Configuration for [`Registry::open_with`].
 #[derive(Clone, Debug, Default)]
 pub struct RegistryConfig {
-    /// How it looks after itself.
+    /// Garbage collection and blob delivery settings.
     pub options: Options,
-    /// Where its images are, if not in its folder.
+    /// The S3 bucket that stores the images, or `None` to use the registry's directory.
     pub bucket: Option<gantry_s3::Address>,
-    /// What it is for.
+    /// The operating mode: origin, pull-through cache or read-only.
     pub role: Role,
-    /// How it reaches other registries.
+    /// Client settings for connections to the upstream or the replicas.
     pub remote_config: RemoteConfig,
 }
 
-/// How long open answers may take when the registry stops.
+/// How long in-flight responses may take to finish during shutdown.
 pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The side of a registry that clients see. By default it has no TLS and is open to everybody.
+/// Listener settings. The default is plain HTTP without authentication.
 #[derive(Debug, Default)]
 pub struct ServeOptions {
-    /// Its certificate.
+    /// The server certificate, or `None` for plain HTTP.
     pub tls: Option<Tls>,
-    /// Who may do what.
+    /// Authentication and authorization settings.
     pub access: Access,
 }
 
-/// What a registry holds.
+/// Storage usage of a registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
     /// Number of repositories.
     pub repositories: usize,
     /// Number of blobs.
     pub blobs: usize,
-    /// Their size.
+    /// Total size of the blobs in bytes.
     pub bytes: u64,
 }
 
-/// A registry over one storage.
+/// An OCI registry backed by a directory or an S3 bucket.
 #[derive(Debug)]
 pub struct Registry {
     pub(crate) storage: Arc<dyn Storage>,
     pub(crate) repositories: Repositories,
     pub(crate) uploads: Uploads,
-    /// Keeps blobs and manifests while references to them are checked and made.
+    /// Protects blobs and manifests from garbage collection while references to them are validated and
+    /// written.
     pub(crate) gc_lock: GcLock<Digest>,
-    /// What pushes under way rely on.
+    /// Leases on the blobs that in-progress pushes depend on.
     pub(crate) blob_leases: BlobLeases,
-    /// Held by a collection: two at the same time would only disturb each other.
+    /// Serializes garbage collection runs.
     pub(crate) collecting: Mutex<()>,
     pub(crate) options: Options,
-    /// The folder of temporary files.
+    /// Directory for temporary files.
     pub(crate) spool: PathBuf,
     pub(crate) cache: Option<Arc<Cache>>,
     pub(crate) outboxes: Vec<Arc<Outbox>>,
     pub(crate) is_read_only: bool,
     events: tokio::sync::broadcast::Sender<RegistryEvent>,
-    /// Whether the storage may still have the outboxes of former replicas.
+    /// Whether the storage may still contain outboxes of replicas that are no longer configured.
     has_former_outboxes: AtomicBool,
 }
 
 impl Registry {
     /// Opens or creates a registry in `dir` with default options.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the storage directories under `dir` cannot be created or opened.
     pub fn open(dir: impl AsRef<Path>) -> Result<Arc<Registry>, Problem> {
         Registry::open_with(dir, RegistryConfig::default())
     }
 
-    /// Opens or creates a registry. With a bucket, `dir` holds only temporary files, and the caller must be a blocking task
-    /// of a runtime. A bucket that has an outage is waited for later. Uploads of an earlier process are gone, so clients
-    /// start them again. Blocks.
+    /// Opens or creates a registry. Performs blocking I/O.
+    ///
+    /// With a bucket, `dir` holds only temporary files, and this must be called from a Tokio blocking task. A
+    /// temporary bucket outage does not prevent startup. Upload sessions do not survive a restart, so clients
+    /// must start them again.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `dir` cannot be opened, a remote or the bucket is misconfigured, or the bucket returns a
+    /// permanent error.
     pub fn open_with(dir: impl AsRef<Path>, setup: RegistryConfig) -> Result<Arc<Registry>, Problem> {
         let (dir, RegistryConfig { options, bucket, role, remote_config }) = (dir.as_ref(), setup);
         let content = ContentStore::open(dir)?;
@@ -188,7 +226,7 @@ impl Registry {
                 let enter = |()| if is_read_only { bucket.is_new().map(drop) } else { bucket.hold() };
                 match bucket.answers().and_then(enter) {
                     Err(problem) if problem.may_pass() => {
-                        tracing::warn!(%problem, "the registry starts all the same")
+                        tracing::warn!(%problem, "bucket is temporarily unavailable; starting the registry anyway")
                     }
                     other => other?,
                 }
@@ -215,7 +253,8 @@ impl Registry {
         }))
     }
 
-    /// Removes the outboxes of former replicas, before the first change that they would miss. Blocks.
+    /// Removes the outboxes of replicas that are no longer configured. Must run before the first change that
+    /// those outboxes would miss. Performs blocking I/O.
     pub(crate) fn forget_former_replicas(&self) -> Result<(), Problem> {
         if self.has_former_outboxes.load(Ordering::Relaxed) {
             outbox::forget_others(self.storage.as_ref(), &self.outboxes)?;
@@ -224,12 +263,17 @@ impl Registry {
         Ok(())
     }
 
-    /// Leaves the bucket to the next registry. [`Registry::serve`] does this at its end. Blocks.
+    /// Releases the bucket lease so that another registry can take over. [`Registry::serve`] calls this on
+    /// shutdown. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the bucket is unreachable or rejects the lease update.
     pub fn close(&self) -> Result<(), Problem> {
         self.storage.release()
     }
 
-    /// Runs what blocks on a thread of its own.
+    /// Runs `work` on the blocking thread pool.
     pub(crate) async fn blocking<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Registry) -> Result<T, Problem> + Send + 'static,
@@ -239,25 +283,37 @@ impl Registry {
         done.map_err(|error| Problem::Storage(Box::new(error)))?
     }
 
-    /// What it holds now. Looks at each blob, so it takes a moment. Blocks.
+    /// Returns the current storage usage. Performs blocking I/O proportional to the number of blobs.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the blobs or repositories cannot be listed.
     pub fn usage(&self) -> Result<Usage, Problem> {
         let blobs = self.storage.blobs()?;
         let bytes = blobs.iter().map(|(_, stat)| stat.size).sum();
         Ok(Usage { repositories: self.repositories.names()?.len(), blobs: blobs.len(), bytes })
     }
 
-    /// The replicas, each with the number of changes that wait for it. Blocks.
+    /// Returns each replica with its number of pending changes. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an outbox cannot be read from storage.
     pub fn backlog(&self) -> Result<Vec<(Remote, usize)>, Problem> {
         self.outboxes.iter().map(|outbox| Ok((outbox.link.remote.clone(), outbox.entries()?.len()))).collect()
     }
 
-    /// The names of the repositories, each with its tags.
+    /// Returns the name and tags of every repository.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the repositories or their tags cannot be listed.
     pub fn tags(&self) -> Result<Vec<(String, Vec<String>)>, Problem> {
         let names = self.repositories.names()?.into_iter();
         names.map(|name| Ok((name.as_str().to_owned(), self.repositories.tags(&name)?))).collect()
     }
 
-    /// The routes of the registry (`/v2/…`), for any server.
+    /// Returns the registry's `/v2/` routes for mounting in another server.
     pub fn router(self: &Arc<Self>, access: Arc<Access>) -> axum::Router {
         http::router(Arc::clone(self), access)
     }

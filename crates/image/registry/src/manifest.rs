@@ -1,5 +1,5 @@
-//! Manifests are the only documents that the registry understands: everything that they refer to must be
-//! here, and stays.
+//! Manifest validation and storage. Everything a pushed manifest references must already exist and is then
+//! protected from garbage collection.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,17 +20,22 @@ use crate::repository::Name;
 
 type Result<T> = std::result::Result<T, Problem>;
 
-/// What a client names a manifest by.
+/// A manifest reference within a repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Selector {
-    /// A tag.
+    /// A tag, such as `latest`.
     Tag(String),
-    /// The digest.
+    /// A manifest digest.
     Digest(Digest),
 }
 
 impl Selector {
-    /// Parses the last part of a manifest's path.
+    /// Parses the last segment of a manifest URL.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Problem::DigestInvalid`] for a malformed digest and [`Problem::ManifestInvalid`] for a
+    /// malformed tag.
     pub fn parse(text: &str) -> Result<Selector> {
         if text.contains(':') {
             let digest = Digest::parse(text).map_err(|error| Problem::DigestInvalid(error.to_string()))?;
@@ -52,63 +57,68 @@ impl fmt::Display for Selector {
     }
 }
 
-/// Who makes a change.
+/// The origin of a change, which determines whether it is replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeSource {
-    /// A client. The replicas hear of it.
+    /// A client. The change is replicated.
     Client,
-    /// Another registry, whose change is not passed on.
+    /// Another registry. The change is not replicated further.
     Registry,
 }
 
-/// What a manifest refers to.
+/// The digests that a manifest or index references.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct References {
-    /// Configuration and layers.
+    /// The config and layer blobs.
     pub blobs: Vec<Digest>,
-    /// Manifests of an index.
+    /// The child manifests of an index.
     pub manifests: Vec<Digest>,
-    /// The manifest that this one is about.
+    /// The `subject` manifest, if this manifest is a referrer.
     pub subject: Option<Digest>,
 }
 
 impl References {
-    /// The blobs and the manifests.
+    /// Iterates over the blobs and child manifests, excluding the subject.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Digest> {
         self.blobs.iter().chain(&self.manifests)
     }
 }
 
-/// A manifest as it is served.
+/// Metadata of a manifest in a repository.
 #[derive(Clone, Debug)]
 pub struct ServedManifest {
-    /// Its digest.
+    /// Digest of the manifest.
     pub digest: Digest,
-    /// Its media type.
+    /// Media type to send as `Content-Type`.
     pub media_type: String,
-    /// Its size in bytes.
+    /// Size of the manifest in bytes.
     pub size: u64,
-    /// When it was stored or touched.
+    /// When the manifest was stored or last touched.
     pub time: SystemTime,
 }
 
-/// A manifest that was stored.
+/// The result of storing a manifest.
 #[derive(Clone, Debug)]
 pub struct StoredManifest {
-    /// Its digest.
+    /// Digest of the manifest.
     pub digest: Digest,
-    /// The manifest that it is about.
+    /// The `subject` manifest, if this manifest is a referrer.
     pub subject: Option<Digest>,
 }
 
-/// Reads what a manifest refers to.
+/// Parses a manifest or index and returns the digests it references.
+///
+/// # Errors
+///
+/// Returns [`Problem::ManifestInvalid`] if the JSON is malformed, the schema version or media type is
+/// unsupported, or the document declares a different media type.
 pub fn references(media_type: &str, content: &[u8]) -> Result<References> {
     let invalid = |error: json::Error| Problem::ManifestInvalid(error.to_string());
     match media_type {
         OCI_MANIFEST | DOCKER_MANIFEST => {
             let manifest: Manifest = oci::read(content).map_err(invalid)?;
             check_head(manifest.schema_version, manifest.media_type.as_deref(), media_type)?;
-            // Foreign layers are never in registries.
+            // Non-distributable layers are not stored in registries.
             let layers = manifest
                 .layers
                 .iter()
@@ -127,25 +137,25 @@ pub fn references(media_type: &str, content: &[u8]) -> Result<References> {
         }
         other => {
             let known: String = other.chars().take(100).collect();
-            Err(Problem::ManifestInvalid(format!("media type {known:?} is not one of a manifest or index")))
+            Err(Problem::ManifestInvalid(format!("media type {known:?} is not a manifest or index type")))
         }
     }
 }
 
 fn check_head(schema: u32, own: Option<&str>, sent: &str) -> Result<()> {
-    // Registries accept documents without a version. The type says what they contain.
+    // Other registries accept a missing `schemaVersion`; the media type identifies the format.
     if !matches!(schema, 0 | 2) {
         return Err(Problem::ManifestInvalid(format!("schema version {schema} is not supported")));
     }
     match own {
         Some(own) if own != sent => {
-            Err(Problem::ManifestInvalid(format!("it says that it is {own:?}, but was sent as {sent:?}")))
+            Err(Problem::ManifestInvalid(format!("mediaType {own:?} does not match Content-Type {sent:?}")))
         }
         _ => Ok(()),
     }
 }
 
-/// How clients write a manifest's name.
+/// Formats a reference as `name:tag` or `name@digest`.
 fn reference(name: &Name, selector: &Selector) -> String {
     match selector {
         Selector::Tag(tag) => format!("{}:{tag}", name.as_str()),
@@ -154,7 +164,7 @@ fn reference(name: &Name, selector: &Selector) -> String {
 }
 
 impl Registry {
-    /// Finds a manifest.
+    /// Looks up a manifest by tag or digest.
     pub(crate) async fn find(
         self: &Arc<Self>,
         name: &Name,
@@ -180,29 +190,39 @@ impl Registry {
         .await
     }
 
-    /// Reads a manifest, verified. Blocks.
+    /// Reads a manifest and verifies its digest. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the manifest is missing, unreadable, too large or does not match `digest`.
     pub fn read_manifest(&self, digest: &Digest) -> Result<Vec<u8>> {
         self.storage.document(digest, MAX_MANIFEST)
     }
 
-    /// The same, but a manifest that is missing or damaged is `None`. A storage that fails is still an error.
+    /// Reads a manifest, returning `None` if it is missing or corrupt. Storage failures are still errors.
     fn read_if_sound(&self, digest: &Digest) -> Result<Option<Vec<u8>>> {
         match self.read_manifest(digest) {
             Err(error @ (Problem::BlobUnknown(_) | Problem::DigestInvalid(_))) => {
-                tracing::error!(%digest, %error, "a manifest of the registry can't be read");
+                tracing::error!(%digest, %error, "registry manifest is missing or corrupt");
                 Ok(None)
             }
             other => other.map(Some),
         }
     }
 
-    /// What a stored manifest refers to; nothing if it is missing or damaged. Blocks.
+    /// Returns the references of a stored manifest, which are empty if it is missing or corrupt. Performs
+    /// blocking I/O.
     pub(crate) fn references_of(&self, digest: &Digest, media_type: &str) -> Result<References> {
         let content = self.read_if_sound(digest)?;
         Ok(content.and_then(|content| references(media_type, &content).ok()).unwrap_or_default())
     }
 
-    /// Checks and stores a manifest. Everything that it refers to must be in the repository. Blocks.
+    /// Validates and stores a manifest. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the manifest is invalid, does not match the digest in `selector`, references content that is
+    /// not in the repository, or cannot be written.
     pub fn put_manifest(
         &self,
         name: &Name,
@@ -219,7 +239,7 @@ impl Registry {
             return Err(Problem::DigestInvalid(text));
         }
         let references = references(media_type, content)?;
-        // Between the check and the record, none of them is removed.
+        // Prevent garbage collection between validating the references and recording the manifest.
         let _pass = self.gc_lock.keep(references.all().copied().chain([digest]));
         for blob in &references.blobs {
             if !self.repositories.has_blob(name, blob)? || !self.storage.touch(blob)? {
@@ -235,14 +255,14 @@ impl Registry {
         let _notes = self.record_change(name, ChangeKind::Push, Some(digest), tags, author)?;
         self.store_manifest(name, selector, media_type, content, &references)?;
         if matches!(selector, Selector::Digest(_)) && references.subject.is_none() {
-            // It may belong to an index that has not arrived yet.
+            // The manifest may belong to an index that has not been pushed yet.
             self.blob_leases.make(name, &digest);
         }
         self.notify(RegistryEvent::Pushed(reference(name, selector)));
         Ok(StoredManifest { digest, subject: references.subject })
     }
 
-    /// Stores a manifest of the upstream, without what it refers to. Blocks.
+    /// Stores an upstream manifest without requiring the content it references. Performs blocking I/O.
     pub(crate) fn cache_manifest(
         &self,
         name: &Name,
@@ -271,7 +291,7 @@ impl Registry {
         }
         let recorded = self.repositories.put_manifest(name, &digest, media_type).and_then(|()| {
             let Selector::Tag(tag) = selector else { return Ok(()) };
-            // From now on, the manifest that loses the tag ages: the retention counts from the loss of the last tag.
+            // Touch the manifest that loses the tag: retention counts from the loss of the last tag.
             if let Some(former) = self.repositories.tag(name, tag)?.filter(|former| *former != digest) {
                 self.touch_manifest(name, &former)?;
             }
@@ -279,15 +299,16 @@ impl Registry {
         });
         let relied = references.all().chain([&digest]);
         match recorded {
-            // Only now: a collection that starts to mark sees either the manifest or the claims.
+            // Release the leases last, so that a concurrent mark phase sees either the manifest or the
+            // leases.
             Ok(()) => self.blob_leases.fulfil(name, relied),
-            // A write that has failed may have happened, or may still happen.
+            // A failed write may have taken effect, or may still do so.
             Err(_) => relied.for_each(|digest| self.blob_leases.make(name, digest)),
         }
         recorded
     }
 
-    /// Gives a manifest the current time, as if it was just stored. Does nothing if it is missing. Blocks.
+    /// Sets a manifest's timestamp to now, if the manifest exists. Performs blocking I/O.
     pub(crate) fn touch_manifest(&self, name: &Name, digest: &Digest) -> Result<()> {
         let _pass = self.gc_lock.keep([*digest]);
         match self.repositories.manifest(name, digest)? {
@@ -296,7 +317,7 @@ impl Registry {
         }
     }
 
-    /// Tells the outboxes of a change that is about to be made.
+    /// Records an upcoming change in every outbox.
     fn record_change(
         &self,
         name: &Name,
@@ -314,7 +335,12 @@ impl Registry {
             .collect()
     }
 
-    /// Takes a tag or a manifest away. Blocks.
+    /// Deletes a tag, or a manifest with all its tags. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Problem::ManifestUnknown`] if the tag or manifest does not exist. Also fails if the storage
+    /// cannot be modified.
     pub fn delete_manifest(&self, name: &Name, selector: &Selector, author: ChangeSource) -> Result<()> {
         match selector {
             Selector::Tag(tag) => {
@@ -338,7 +364,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Removes a manifest from the repository, with those of these tags that still lead to it.
+    /// Removes a manifest from the repository, along with any of `tags` that still point to it.
     pub(crate) fn forget_manifest(
         &self,
         name: &Name,
@@ -346,7 +372,7 @@ impl Registry {
         tags: &[String],
         subject: Option<Digest>,
     ) -> Result<()> {
-        // Tags go first: a tag that leads nowhere would be worse than a manifest without a tag.
+        // Remove tags first: a dangling tag is worse than an untagged manifest.
         for tag in tags {
             if self.repositories.tag(name, tag)? == Some(*digest) {
                 self.repositories.remove_tag(name, tag)?;
@@ -356,7 +382,12 @@ impl Registry {
         subject.map_or(Ok(()), |subject| self.repositories.remove_referrer(name, &subject, digest))
     }
 
-    /// Descriptors of the manifests about a subject, as the referrers API lists them. Blocks.
+    /// Returns the descriptors of the referrers of `subject`, skipping corrupt manifests. Performs blocking
+    /// I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the referrer records or manifests cannot be read from storage.
     pub fn list_referrers(&self, name: &Name, subject: &Digest) -> Result<Vec<Descriptor>> {
         let mut list = Vec::new();
         for digest in self.repositories.referrers(name, subject)? {
@@ -365,7 +396,7 @@ impl Registry {
             let mut descriptor = Descriptor::new(&media_type, digest, content.len() as u64);
             let Ok(document) = serde_json::from_slice::<serde_json::Value>(&content) else { continue };
             let text = |value: &serde_json::Value| value.as_str().map(str::to_owned);
-            // An artifact without a type has the type of its configuration.
+            // `artifactType` defaults to the config's media type.
             descriptor.artifact_type =
                 text(&document["artifactType"]).or_else(|| text(&document["config"]["mediaType"]));
             descriptor.annotations = serde_json::from_value(document["annotations"].clone()).ok();

@@ -1,12 +1,13 @@
-//! An outbox holds the changes that a replica has not heard of. It is a folder of records in the storage.
+//! Durable per-replica queue of changes awaiting replication, kept as records in the storage.
 //!
 //! ```text
 //! replication/<replica>/<time>-<random>    a change, as JSON
-//! replication/<replica>/_begun             all that was here before the replica is in the outbox, or has left it
+//! replication/<replica>/_begun             marker: all preexisting content has been queued
 //! ```
 //!
-//! A change is noted before it is made, so no death of the process loses one. The note only names what to look at. The
-//! replica gets the state at the time of sending. So the order does not matter, and neither does a change that has failed.
+//! A change is recorded before it is applied, so a crash cannot lose it. An entry only identifies the
+//! affected manifest and tags; the replica receives their state at the time of sending. The order of entries
+//! is therefore irrelevant, and entries for failed changes are harmless.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -25,7 +26,7 @@ type Result<T> = std::result::Result<T, Problem>;
 const DIR: &str = "replication";
 const STARTED_MARKER: &str = "_begun";
 
-/// What has happened to a manifest, to tags, or to both.
+/// A push or deletion of a manifest, tags or both.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Change {
     pub repository: String,
@@ -34,7 +35,7 @@ pub(crate) struct Change {
     pub tags: Vec<String>,
 }
 
-/// What a client has done.
+/// The operation that a client performed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum ChangeKind {
@@ -42,19 +43,19 @@ pub(crate) enum ChangeKind {
     Delete,
 }
 
-/// The outbox of one replica. Its methods block.
+/// The replication queue of one replica. All methods perform blocking I/O.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     pub link: RemoteClient,
-    /// Told when there is a change to send.
+    /// Notified when a change is ready to send.
     pub wake: Notify,
     dir: String,
     storage: Arc<dyn Storage>,
-    /// The notes whose change is being made.
+    /// Entries whose change is still being applied.
     making: GcLock<String>,
 }
 
-/// A change is not sent until its note is dropped.
+/// A guard that delays sending an entry until it is dropped.
 #[derive(Debug)]
 pub(crate) struct PendingChange<'a> {
     pass: Option<GcGuard<String>>,
@@ -78,7 +79,7 @@ impl Outbox {
         format!("{}/{entry}", self.dir)
     }
 
-    /// Notes a change that is about to be made.
+    /// Records a change before it is applied.
     pub fn record(&self, change: &Change) -> Result<PendingChange<'_>> {
         let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
         let entry = format!("{time:016}-{}", random_name()?);
@@ -87,14 +88,14 @@ impl Outbox {
         Ok(note)
     }
 
-    /// The entries that wait, the oldest first.
+    /// Returns the entries that are ready to send, oldest first.
     pub fn entries(&self) -> Result<Vec<String>> {
         let mut entries = self.storage.list(&self.dir)?;
         entries.retain(|entry| entry != STARTED_MARKER && !self.making.is_held(entry));
         Ok(entries)
     }
 
-    /// The change of an entry; `None` if it is gone or damaged.
+    /// Reads an entry's change, or returns `None` if the entry is missing or corrupt.
     pub fn change(&self, entry: &str) -> Result<Option<Change>> {
         Ok(self.storage.record(&self.path(entry))?.and_then(|(text, _)| serde_json::from_str(&text).ok()))
     }
@@ -104,22 +105,23 @@ impl Outbox {
         self.storage.remove_record(&self.path(entry))
     }
 
-    /// Whether all that is older than the outbox has been noted.
+    /// Returns whether all content that predates the outbox has been queued.
     pub fn has_begun(&self) -> Result<bool> {
         Ok(self.storage.record(&self.path(STARTED_MARKER))?.is_some())
     }
 
-    /// Says that it has.
+    /// Marks the preexisting content as queued.
     pub fn begin(&self) -> Result<()> {
         self.storage.put_record(&self.path(STARTED_MARKER), &self.link.remote.to_string())
     }
 }
 
-/// Removes the outboxes of former replicas. They miss changes from now on, so they begin anew if they come back.
+/// Removes the outboxes of replicas that are no longer configured. Such a replica misses later changes, so it
+/// needs a full sync if it is added again.
 pub(crate) fn forget_others(storage: &dyn Storage, own: &[Arc<Outbox>]) -> Result<()> {
     let dirs = storage.list(DIR)?.into_iter().map(|name| format!("{DIR}/{name}"));
     for dir in dirs.filter(|dir| own.iter().all(|outbox| outbox.dir != *dir)) {
-        // The mark is sorted last, and goes first.
+        // The marker sorts last and must be removed first.
         for entry in storage.list(&dir)?.into_iter().rev() {
             storage.remove_record(&format!("{dir}/{entry}"))?;
         }

@@ -1,4 +1,4 @@
-//! Refusals, in the codes and the JSON of the distribution specification.
+//! Registry errors and their mapping to the distribution specification's error codes.
 
 use std::io;
 
@@ -9,33 +9,33 @@ use http::header::WWW_AUTHENTICATE;
 use http::{HeaderValue, StatusCode};
 use serde_json::json;
 
-/// The challenge that asks for a name and a password.
+/// The `WWW-Authenticate` challenge for basic authentication.
 pub(crate) const BASIC_CHALLENGE: &str = "Basic realm=\"Gantry registry\"";
 
-/// Why a request is refused. The message is for the client.
+/// A registry error. The message is sent to the client.
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
     /// A blob is not in the repository.
     #[error("blob {0} unknown to registry")]
     BlobUnknown(String),
-    /// An upload went wrong.
+    /// The upload request is invalid.
     #[error("blob upload invalid: {0}")]
     UploadInvalid(String),
     /// There is no such upload.
     #[error("blob upload unknown to registry")]
     UploadUnknown,
     /// A chunk does not start where the last one ended.
-    #[error("blob upload: the chunk starts at {start}, but {offset} bytes are here")]
+    #[error("blob upload: the chunk starts at offset {start}, expected {offset}")]
     OutOfOrder {
-        /// Where it starts.
+        /// Byte offset at which the chunk starts.
         start: u64,
-        /// Where it should start.
+        /// Number of bytes received so far.
         offset: u64,
     },
     /// The digest is malformed, or the content does not match it.
     #[error("{0}")]
     DigestInvalid(String),
-    /// A manifest refers to a blob that is not here.
+    /// A manifest references content that is not in the repository.
     #[error("manifest references a manifest or blob that is unknown to the registry: {0}")]
     ManifestBlobUnknown(String),
     /// A manifest is malformed.
@@ -47,16 +47,16 @@ pub enum Problem {
     /// A manifest is too large.
     #[error("manifest is larger than {0} bytes")]
     ManifestTooLarge(u64),
-    /// The name is no repository name.
+    /// The repository name is invalid.
     #[error("invalid repository name")]
     NameInvalid,
     /// There is no such repository.
     #[error("repository name {0} not known to registry")]
     NameUnknown(String),
-    /// The wanted length of a page is no number.
+    /// The requested page size is not a number.
     #[error("invalid number of results requested: n={0:?}")]
     PageSize(String),
-    /// The method is not for this resource.
+    /// The resource does not support the HTTP method.
     #[error("the operation is unsupported")]
     Unsupported,
     /// No resource has this path.
@@ -65,45 +65,45 @@ pub enum Problem {
     /// The requested range is outside of the blob.
     #[error("requested range is outside of the blob's {0} bytes")]
     Range(u64),
-    /// The client has not shown that it may do this; the text is the challenge.
+    /// The credentials are missing or insufficient. Contains the `WWW-Authenticate` challenge.
     #[error("authentication required")]
     Unauthorized(String),
-    /// The warden does not know the client, and says why.
+    /// The external authorizer could not authenticate the client. Contains the reason.
     #[error("{0}")]
     Stranger(String),
-    /// The client has guessed too often.
+    /// The client is rate-limited after too many failed logins.
     #[error("{0}")]
     TooMany(String),
-    /// The client went away or sent a malformed body.
-    #[error("the request's body could not be read")]
+    /// The client disconnected or sent a malformed body.
+    #[error("failed to read the request body")]
     Body(#[source] io::Error),
-    /// This registry takes no changes; the text says why.
-    #[error("this registry takes no pushes: {0}")]
+    /// The registry does not accept writes. Contains the reason.
+    #[error("this registry does not accept writes: {0}")]
     ReadOnly(&'static str),
-    /// The warden or another registry has refused.
+    /// The external authorizer or a remote registry denied the request.
     #[error("{0}")]
     Denied(String),
-    /// The request may succeed later; the text says what it waits for.
+    /// A dependency is temporarily unavailable, so a retry may succeed.
     #[error("{0}")]
     Waiting(String),
-    /// Another registry writes to the storage.
+    /// Another registry holds the write lease on the storage.
     #[error("{0}")]
     Taken(String),
-    /// The bucket has refused, or has lost something.
-    #[error("the bucket has failed: {0}")]
+    /// The bucket rejected a request or lost data.
+    #[error("bucket operation failed: {0}")]
     Bucket(String),
-    /// The store failed.
+    /// An internal storage error. The cause is logged but not sent to the client.
     #[error("storage failed")]
     Storage(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
 impl Problem {
-    /// Whether the same request may succeed later.
+    /// Returns whether the error is transient, so that a retry may succeed.
     pub fn may_pass(&self) -> bool {
         matches!(self, Problem::Waiting(_))
     }
 
-    /// The status of its answer.
+    /// Returns the HTTP status code for this error.
     pub fn status(&self) -> StatusCode {
         match self {
             Problem::BlobUnknown(_)
@@ -174,7 +174,7 @@ impl From<gantry_s3::Error> for Problem {
         match error.cause {
             gantry_s3::Cause::Spool(_) => Problem::Storage(Box::new(error)),
             cause if cause.is_transient() => {
-                Problem::Waiting(format!("the registry waits for its bucket: {text}"))
+                Problem::Waiting(format!("the registry's bucket is unavailable: {text}"))
             }
             _ => Problem::Bucket(text),
         }
@@ -187,7 +187,7 @@ impl IntoResponse for Problem {
             // The client learns only that the operation failed. Paths and causes belong in the log.
             tracing::error!(cause = gantry_model::error::chain(source.as_ref()), "registry storage failed");
         } else if self.status().is_server_error() {
-            tracing::warn!(cause = %self, "a request to the registry has failed");
+            tracing::warn!(cause = %self, "registry request failed");
         }
         let body = json!({"errors": [{"code": self.code(), "message": self.to_string(), "detail": null}]});
         let mut response = (self.status(), Json(body)).into_response();

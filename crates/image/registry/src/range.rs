@@ -1,6 +1,6 @@
-//! Parts of a blob: which bytes a `Range` header asks for (RFC 9110, 14), and an answer of one part or of several.
+//! HTTP range requests for blobs (RFC 9110, section 14), including multipart responses.
 //!
-//! Clients that have most of a zstd:chunked layer already ask for hundreds of small parts in one request.
+//! Clients that already have most of a zstd:chunked layer request hundreds of small ranges at once.
 
 use std::fs::File;
 use std::io;
@@ -16,15 +16,15 @@ use gantry_http_client::ChunkStream;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderValue};
 use http::{HeaderMap, StatusCode};
 
-/// Gives any bytes of one blob.
+/// A function that streams any byte range of one blob.
 pub(crate) type Source = Arc<dyn Fn(Range<u64>) -> ChunkStream + Send + Sync>;
 
 /// The media type of every blob, whatever it contains.
 const OCTET_STREAM: &str = "application/octet-stream";
-/// The largest piece that is read at a time.
+/// Maximum number of bytes per file read.
 const MAX_CHUNK_SIZE: u64 = 512 * 1024;
 
-/// A part of a blob.
+/// A byte range of a blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Part {
     start: u64,
@@ -32,26 +32,26 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    /// Its place as `Content-Range` has it.
+    /// Formats the range as a `Content-Range` value.
     fn shown(self, size: u64) -> String {
         format!("bytes {}-{}/{size}", self.start, self.start + self.length - 1)
     }
 }
 
-/// What an answer is to have.
+/// The result of evaluating a `Range` header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RequestedRange {
-    /// All of it: the request has no range, or none that counts.
+    /// The whole blob: the header is absent or ignored.
     Whole,
-    /// These parts, in the order of the request.
+    /// The satisfiable ranges, in request order.
     Parts(Vec<Part>),
-    /// Only what is not there.
+    /// No requested range is satisfiable.
     Nothing,
 }
 
 impl RequestedRange {
-    /// Reads a `Range` header for a blob of this size and tag. With `If-Range` it counts only for this same
-    /// blob (RFC 9110, 13.1.5).
+    /// Evaluates `Range` for a blob with the given size and ETag. The header is ignored if `If-Range` does
+    /// not match (RFC 9110, section 13.1.5).
     pub fn from_headers(headers: &HeaderMap, size: u64, tag: &HeaderValue) -> RequestedRange {
         if headers.get(http::header::IF_RANGE).is_some_and(|wanted| wanted != tag) {
             return RequestedRange::Whole;
@@ -61,7 +61,7 @@ impl RequestedRange {
     }
 }
 
-/// `None` is a header that does not count.
+/// Parses a `Range` value. Returns `None` if the header must be ignored.
 fn parse(text: &str, size: u64) -> Option<RequestedRange> {
     let mut parts = Vec::new();
     for range in text.strip_prefix("bytes=")?.split(',').map(str::trim).filter(|range| !range.is_empty()) {
@@ -72,14 +72,14 @@ fn parse(text: &str, size: u64) -> Option<RequestedRange> {
     }
     let parts: Vec<Part> = parts.into_iter().flatten().collect();
     let sum = parts.iter().fold(0u64, |sum, part| sum.saturating_add(part.length));
-    // More than the whole: a mistake, or an attempt to cause work.
+    // Ranges that add up to more than the blob are a mistake or an amplification attack.
     if parts.len() > 1 && sum > size {
         return None;
     }
     Some(if parts.is_empty() { RequestedRange::Nothing } else { RequestedRange::Parts(parts) })
 }
 
-/// One range. `None` means malformed, `Some(None)` outside the blob.
+/// Parses one range. Returns `None` if it is malformed and `Some(None)` if it is unsatisfiable.
 fn part(range: &str, size: u64) -> Option<Option<Part>> {
     let number = |text: &str| text.bytes().all(|b| b.is_ascii_digit()).then(|| text.parse().ok()).flatten();
     let (start, end) = range.split_once('-')?;
@@ -96,8 +96,8 @@ fn part(range: &str, size: u64) -> Option<Option<Part>> {
     Some((start < size).then(|| Part { start, length: end.min(size - 1) - start + 1 }))
 }
 
-/// An answer with parts of a blob. One part is sent as it is, several as `multipart/byteranges` (RFC 9110,
-/// 14.6). Without a source, only the head is made.
+/// Builds a 206 response, using `multipart/byteranges` for multiple ranges (RFC 9110, section 14.6). Without
+/// a `source`, the body is omitted.
 pub(crate) fn partial(source: Option<Source>, parts: &[Part], size: u64) -> Response {
     let mut pieces = Vec::new();
     let mut kind = OCTET_STREAM.to_owned();
@@ -128,7 +128,7 @@ pub(crate) fn partial(source: Option<Source>, parts: &[Part], size: u64) -> Resp
     response
 }
 
-/// A whole blob.
+/// Builds a response for the whole blob. Without a `source`, the body is omitted.
 pub(crate) fn whole(source: Option<Source>, size: u64) -> Response {
     let pieces = vec![BodySegment::Blob(Part { start: 0, length: size })];
     let body = source.map_or_else(Body::empty, |source| send(source, pieces));
@@ -138,15 +138,14 @@ pub(crate) fn whole(source: Option<Source>, size: u64) -> Response {
     response
 }
 
-/// A text that surely does not occur in the blob.
+/// Generates a random multipart boundary.
 fn boundary() -> String {
     let mut random = [0u8; 16];
-    // Clients rely on the lengths. If there is no randomness, a blob could confuse only clients that do not.
+    // Clients rely on the part lengths, so a predictable boundary is an acceptable fallback.
     let _ = getrandom::fill(&mut random);
     format!("{:032x}", u128::from_ne_bytes(random))
 }
 
-/// A piece of an answer's body.
 enum BodySegment {
     Text(String),
     Blob(Part),
@@ -166,13 +165,13 @@ fn send(source: Source, pieces: Vec<BodySegment>) -> Body {
         BodySegment::Text(text) => stream::iter([Ok(Bytes::from(text))]).boxed(),
         BodySegment::Blob(part) => source(part.start..part.start + part.length),
     });
-    // The client only sees that the connection breaks.
+    // Log the cause, because the client sees only a broken connection.
     Body::from_stream(bytes.inspect_err(|error| {
-        tracing::warn!(error = gantry_model::error::chain(error), "a blob is not sent to its end");
+        tracing::warn!(error = gantry_model::error::chain(error), "blob response aborted");
     }))
 }
 
-/// Streams bytes of a file.
+/// Streams a byte range of a file.
 pub(crate) fn of_file(file: Arc<File>, range: Range<u64>) -> ChunkStream {
     let end = range.end;
     let read = move |start: u64| {

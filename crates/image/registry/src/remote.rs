@@ -1,4 +1,4 @@
-//! A remote is another registry: the upstream of a cache, or a replica.
+//! Connections to other registries: a cache's upstream and replicas.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
@@ -17,10 +17,10 @@ use crate::repository::Name;
 
 type Result<T> = std::result::Result<T, Problem>;
 
-/// How long the connections and the token for a repository are used. Changed credentials count after that.
+/// How long a repository's connections and token are reused. Changed credentials take effect after this time.
 const PEER_TTL: Duration = Duration::from_secs(60);
 
-/// The address of another registry, and a path that its names of repositories begin with.
+/// The host of another registry, with an optional repository path prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remote {
     host: String,
@@ -28,12 +28,12 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// Reads `[https://]HOST[:PORT][/PATH]`.
+    /// Parses `[https://]HOST[:PORT][/PATH]`. Returns `None` if the host or path is invalid.
     pub fn parse(text: &str) -> Option<Remote> {
         let text = text.strip_prefix("https://").unwrap_or(text).trim_end_matches('/');
         let (host, prefix) = text.split_once('/').map_or((text, None), |(host, path)| (host, Some(path)));
         let host = registry_at(host);
-        // In a reference, a first word without a dot and a port is a user of Docker Hub.
+        // In a reference, a first component without a dot or port is a Docker Hub namespace.
         let is_host = Reference::parse(&format!("{host}/a/b")).is_ok_and(|sample| sample.path() == "a/b");
         (is_host && prefix.is_none_or(valid_path))
             .then(|| Remote { host: host.to_owned(), prefix: prefix.map(str::to_owned) })
@@ -47,31 +47,32 @@ impl fmt::Display for Remote {
     }
 }
 
-/// How other registries are reached.
+/// Client settings for connections to other registries.
 #[derive(Clone, Debug, Default)]
 pub struct RemoteConfig {
-    /// Authorities, proxies, and registries without TLS.
+    /// Trusted CAs, proxies and insecure registries.
     pub registries: Arc<Registries>,
-    /// A file with credentials, as `docker login` writes it.
+    /// Path of a credentials file in the format that `docker login` writes.
     pub credentials: Option<PathBuf>,
 }
 
-/// What `docker login` writes.
+/// The credentials in Docker's `config.json`.
 #[derive(serde::Deserialize)]
 struct DockerConfigFile {
     auths: HashMap<String, RegistryAuth>,
 }
 
 impl RemoteConfig {
-    /// The credentials for a registry, if the file has some.
+    /// Reads the credentials for `remote` from the credentials file, if any.
     pub(crate) fn auth(&self, remote: &Remote) -> Result<Option<RegistryAuth>> {
         let Some(path) = &self.credentials else { return Ok(None) };
-        let failed =
-            |reason| Problem::Storage(format!("read the credentials in {}: {reason}", path.display()).into());
+        let failed = |reason| {
+            Problem::Storage(format!("failed to read the credentials in {}: {reason}", path.display()).into())
+        };
         let text = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
-        // The parser's message could repeat a password.
+        // The parser's error message could contain a password.
         let logins: DockerConfigFile = serde_json::from_slice(&text).map_err(|_| {
-            failed("JSON with the member `auths` is expected, as in Docker's config.json".to_owned())
+            failed("expected JSON with an `auths` field, as in Docker's config.json".to_owned())
         })?;
         let mut logins = logins.auths.into_iter();
         Ok(logins
@@ -80,14 +81,14 @@ impl RemoteConfig {
     }
 }
 
-/// What a remote is to this registry.
+/// The role of a remote relative to this registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Relation {
     Upstream,
     Replica,
 }
 
-/// The way to the repositories of a remote.
+/// A client for a remote registry, with cached per-repository sessions.
 #[derive(Debug)]
 pub(crate) struct RemoteClient {
     pub remote: Remote,
@@ -97,7 +98,7 @@ pub(crate) struct RemoteClient {
 }
 
 impl RemoteClient {
-    /// Refuses credentials that can't be read.
+    /// Creates a client. Fails early if the credentials file is unreadable.
     pub fn new(remote: Remote, relation: Relation, config: RemoteConfig) -> Result<RemoteClient> {
         config.auth(&remote)?;
         Ok(RemoteClient { remote, relation, config, peers: Mutex::default() })
@@ -109,7 +110,7 @@ impl RemoteClient {
         peers
     }
 
-    /// The remote's repository of this name.
+    /// Returns a session for the remote's repository `name`.
     pub async fn peer(&self, name: &Name) -> Result<Peer> {
         if let Some((peer, _)) = self.peers().get(name) {
             return Ok(peer.clone());
@@ -126,7 +127,7 @@ impl RemoteClient {
         Ok(peer)
     }
 
-    /// Says who has failed.
+    /// Converts a client error into a [`Problem`] that names the remote.
     pub fn failed(&self, error: ClientError) -> Problem {
         let who = match self.relation {
             Relation::Upstream => "the upstream registry",
@@ -135,12 +136,12 @@ impl RemoteClient {
         let (remote, cause) = (&self.remote, chain(&error));
         match error {
             ClientError::Denied { .. } | ClientError::Login { .. } => {
-                Problem::Denied(format!("{who} {remote} has refused: {cause}"))
+                Problem::Denied(format!("{who} {remote} rejected the request: {cause}"))
             }
             _ if error.status().is_some_and(|status| status.is_client_error() && status != 429) => {
-                Problem::Denied(format!("{who} {remote} has refused: {cause}"))
+                Problem::Denied(format!("{who} {remote} rejected the request: {cause}"))
             }
-            _ => Problem::Waiting(format!("the registry waits for {who} {remote}: {cause}")),
+            _ => Problem::Waiting(format!("{who} {remote} is unavailable: {cause}")),
         }
     }
 }

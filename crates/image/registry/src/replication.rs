@@ -1,7 +1,7 @@
-//! Replication sends the changes in an outbox to its replica, by the protocol that every registry speaks.
+//! Asynchronous replication of outbox entries over the standard distribution protocol.
 //!
-//! One task for each replica is woken by a change, or by a timer after a failure. An entry leaves the outbox when the replica has
-//! acknowledged it. A push never waits for a replica.
+//! Each replica has one task, which wakes on a change or on a retry timer. An entry is removed once the
+//! replica acknowledges it. A push never waits for a replica.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -19,12 +19,13 @@ use crate::repository::Name;
 
 type Result<T> = std::result::Result<T, Problem>;
 
-/// The first pause after a failure. It doubles.
+/// Delay before the first retry. Doubles with each failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
-/// The longest pause. It holds without a failure too, because a late list may show more entries then.
+/// Maximum retry delay. Also the idle polling interval, because eventually consistent listings may reveal
+/// entries late.
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
-/// The task for one replica.
+/// The replication task for one replica.
 #[derive(Debug)]
 pub(crate) struct Sender {
     pub registry: Arc<Registry>,
@@ -32,7 +33,7 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    /// Runs until it is dropped.
+    /// Sends changes until the future is dropped.
     pub async fn run(self) {
         let replica = &self.outbox.link.remote;
         let (mut pause, mut stuck) = (None, String::new());
@@ -42,9 +43,9 @@ impl Sender {
                 Ok(()) => {}
                 Err(problem) => {
                     let waiting = self.blocking(Outbox::entries).await.map(|entries| entries.len()).ok();
-                    tracing::warn!(%replica, waiting, reason = chain(&problem), "changes wait for the replica");
+                    tracing::warn!(%replica, waiting, reason = chain(&problem), "replication failed; changes remain queued");
                     pause = Some(pause.map_or(INITIAL_BACKOFF, |last: Duration| (2 * last).min(MAX_BACKOFF)));
-                    // However many pushes come, a replica that fails is not asked without a pause.
+                    // Enforce a minimum delay so that frequent pushes do not hammer a failing replica.
                     tokio::time::sleep(INITIAL_BACKOFF).await;
                 }
             }
@@ -61,7 +62,8 @@ impl Sender {
         self.registry.blocking(move |_| work(&outbox)).await
     }
 
-    /// Sends each entry once. An outage ends the round, and the next one begins after that entry, which may be its cause.
+    /// Tries to send each entry once. A transient error ends the round, and the next round starts after the
+    /// failed entry in case that entry caused the error.
     async fn round(&self, stuck: &mut String) -> Result<()> {
         let outbox = Arc::clone(&self.outbox);
         self.registry.blocking(move |registry| begin(registry, &outbox)).await?;
@@ -92,7 +94,7 @@ impl Sender {
                 match (change.act, self.registry.find(&name, &selector).await?) {
                     (ChangeKind::Push, Some(found)) => self.push(&peer, &name, &selector, found).await?,
                     (ChangeKind::Delete, None) => self.delete(&peer, &name, &selector).await?,
-                    // A later change has undone it, or it has failed.
+                    // The change failed or was undone by a later one.
                     (ChangeKind::Push, None) | (ChangeKind::Delete, Some(_)) => {}
                 }
             }
@@ -103,12 +105,13 @@ impl Sender {
     async fn delete(&self, peer: &Peer, name: &Name, selector: &Selector) -> Result<()> {
         let link = &self.outbox.link;
         if !peer.delete(&selector.to_string()).await.map_err(|error| link.failed(error))? {
-            tracing::warn!(replica = %link.remote, repository = name.as_str(), %selector, "the replica does not delete this");
+            tracing::warn!(replica = %link.remote, repository = name.as_str(), %selector, "replica does not support this deletion");
         }
         Ok(())
     }
 
-    /// Sends a manifest after all that it refers to. Indexes may be nested to any depth, so this is a loop.
+    /// Pushes a manifest after everything it references. Uses an explicit stack because indexes can nest to
+    /// any depth.
     async fn push(&self, peer: &Peer, name: &Name, selector: &Selector, top: ServedManifest) -> Result<()> {
         let failed = |error| self.outbox.link.failed(error);
         let (mut open, mut entered) = (vec![(selector.clone(), top)], HashSet::new());
@@ -146,7 +149,7 @@ impl Sender {
     }
 }
 
-/// Notes all that the registry has for a new replica.
+/// Queues all existing content for a new replica.
 fn begin(registry: &Registry, outbox: &Outbox) -> Result<()> {
     if outbox.has_begun()? {
         return Ok(());

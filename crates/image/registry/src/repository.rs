@@ -1,13 +1,13 @@
-//! A repository owns names: which manifests, tags and blobs of the shared content belong to it.
+//! Repository records: the manifests, tags and blobs of the shared storage that belong to each repository.
 //!
 //! ```text
-//! repositories/<path>/_manifests/<digest>          media type of the manifest
-//! repositories/<path>/_tags/<tag>                  digest of the manifest
-//! repositories/<path>/_blobs/<digest>              empty
+//! repositories/<path>/_manifests/<digest>           media type of the manifest
+//! repositories/<path>/_tags/<tag>                   digest of the manifest
+//! repositories/<path>/_blobs/<digest>               empty
 //! repositories/<path>/_referrers/<subject>/<digest> empty
 //! ```
 //!
-//! Our own folders begin with `_`, which no component of a repository's path can do.
+//! Metadata directories start with `_`, so they cannot collide with a repository path component.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,12 +26,16 @@ type Result<T> = std::result::Result<T, Problem>;
 pub struct Name(String);
 
 impl Name {
-    /// Checks a path against the grammar.
+    /// Parses a repository path.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Problem::NameInvalid`] if `text` violates the repository name grammar.
     pub fn parse(text: &str) -> Result<Name> {
         if valid_path(text) { Ok(Name(text.to_owned())) } else { Err(Problem::NameInvalid) }
     }
 
-    /// The path.
+    /// Returns the repository path.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -39,7 +43,7 @@ impl Name {
 
 const ROOT: &str = "repositories";
 
-/// The records of all repositories. All methods block.
+/// The records of all repositories. All methods perform blocking I/O.
 #[derive(Debug)]
 pub(crate) struct Repositories(pub Arc<dyn Storage>);
 
@@ -64,17 +68,17 @@ impl Repositories {
         Ok(self.0.list(dir)?.iter().filter_map(|name| Digest::parse_hex(name)).collect())
     }
 
-    /// Whether a manifest was pushed to the repository.
+    /// Returns whether a manifest has been pushed to the repository.
     pub fn exists(&self, name: &Name) -> Result<bool> {
         Ok(self.0.list(&format!("{ROOT}/{}", name.0))?.iter().any(|entry| entry == "_manifests"))
     }
 
-    /// Puts a blob into the repository.
+    /// Links a stored blob into the repository.
     pub fn link_blob(&self, name: &Name, digest: &Digest) -> Result<()> {
         self.0.put_record(&digest_path(name, "_blobs", digest), "")
     }
 
-    /// Whether the repository has the blob.
+    /// Returns whether the blob is linked into the repository.
     pub fn has_blob(&self, name: &Name, digest: &Digest) -> Result<bool> {
         Ok(self.0.record(&digest_path(name, "_blobs", digest))?.is_some())
     }
@@ -84,17 +88,17 @@ impl Repositories {
         self.0.remove_record(&digest_path(name, "_blobs", digest))
     }
 
-    /// The blobs in the repository.
+    /// Lists the blobs linked into the repository.
     pub fn blobs(&self, name: &Name) -> Result<Vec<Digest>> {
         self.digests(&path(name, "_blobs"))
     }
 
-    /// Puts a manifest into the repository.
+    /// Records a manifest and its media type in the repository.
     pub fn put_manifest(&self, name: &Name, digest: &Digest, media_type: &str) -> Result<()> {
         self.0.put_record(&digest_path(name, "_manifests", digest), media_type)
     }
 
-    /// The media type of a manifest in the repository, and the time when it was stored.
+    /// Returns a manifest's media type and the time it was stored.
     pub fn manifest(&self, name: &Name, digest: &Digest) -> Result<Option<(String, SystemTime)>> {
         self.0.record(&digest_path(name, "_manifests", digest))
     }
@@ -104,7 +108,7 @@ impl Repositories {
         self.0.remove_record(&digest_path(name, "_manifests", digest))
     }
 
-    /// The manifests in the repository.
+    /// Lists the manifests in the repository.
     pub fn manifests(&self, name: &Name) -> Result<Vec<Digest>> {
         self.digests(&path(name, "_manifests"))
     }
@@ -114,7 +118,7 @@ impl Repositories {
         self.0.put_record(&tag_path(name, tag), &digest.to_string())
     }
 
-    /// Where a tag leads. The tag must be valid.
+    /// Resolves a tag to its digest. The caller must have validated `tag`.
     pub fn tag(&self, name: &Name, tag: &str) -> Result<Option<Digest>> {
         Ok(self.0.record(&tag_path(name, tag))?.and_then(|(text, _)| Digest::parse(&text).ok()))
     }
@@ -124,12 +128,12 @@ impl Repositories {
         self.0.remove_record(&tag_path(name, tag))
     }
 
-    /// All tags, sorted.
+    /// Lists the repository's tags in sorted order.
     pub fn tags(&self, name: &Name) -> Result<Vec<String>> {
         self.0.list(&path(name, "_tags"))
     }
 
-    /// The manifests that have tags, each with those.
+    /// Returns the repository's tags, grouped by manifest digest.
     pub fn tagged(&self, name: &Name) -> Result<HashMap<Digest, Vec<String>>> {
         let mut tagged: HashMap<Digest, Vec<String>> = HashMap::new();
         for tag in self.tags(name)? {
@@ -145,38 +149,38 @@ impl Repositories {
         self.0.put_record(&referrer_path(name, subject, digest), "")
     }
 
-    /// Forgets such a reference.
+    /// Removes the record that `digest` is a referrer of `subject`.
     pub fn remove_referrer(&self, name: &Name, subject: &Digest, digest: &Digest) -> Result<()> {
         self.0.remove_record(&referrer_path(name, subject, digest))
     }
 
-    /// The manifests that refer to a subject.
+    /// Lists the referrers of `subject`.
     pub fn referrers(&self, name: &Name, subject: &Digest) -> Result<Vec<Digest>> {
         self.digests(&digest_path(name, "_referrers", subject))
     }
 
-    /// Removes the repository's name if the repository is empty.
+    /// Removes the repository if it is empty, and returns whether it was.
     pub fn remove_if_empty(&self, name: &Name) -> Result<bool> {
         for kind in ["_manifests", "_tags", "_blobs"] {
             if !self.0.list(&path(name, kind))?.is_empty() {
                 return Ok(false);
             }
         }
-        // References to subjects that never arrived, or are gone.
+        // Clean up referrer directories of subjects that were never pushed or have been deleted.
         for subject in self.digests(&path(name, "_referrers"))? {
             self.0.remove_dir(&digest_path(name, "_referrers", &subject))?;
         }
         for kind in ["_referrers", "_tags", "_blobs", "_manifests"] {
             self.0.remove_dir(&path(name, kind))?;
         }
-        // The folders above may belong to other repositories too. Only empty ones are removed.
+        // Parent directories may be shared with other repositories, so only empty ones are removed.
         for above in std::iter::successors(Some(name.as_str()), |path| Some(path.rsplit_once('/')?.0)) {
             self.0.remove_dir(&format!("{ROOT}/{above}"))?;
         }
         Ok(true)
     }
 
-    /// All repositories, sorted.
+    /// Lists all repositories in sorted order.
     pub fn names(&self) -> Result<Vec<Name>> {
         let is_part = |entry: &String| !entry.starts_with('_');
         let mut names = Vec::new();
@@ -203,7 +207,7 @@ mod tests {
     fn the_records_of_0_1_are_read_and_those_of_a_newer_program_refused() {
         let dir = tempfile::tempdir().expect("a folder");
         let (records, digest) = (dir.path().join("repositories"), Digest::from_content(b"manifest"));
-        // As 0.1 left them.
+        // The layout written by version 0.1.
         for (file, text) in [
             (
                 format!("team/app/_manifests/{}", digest.hex()),
@@ -233,6 +237,6 @@ mod tests {
         fs::write(records.join("_format"), "2").expect("written");
         let refusal = Registry::open(dir.path()).expect_err("refused");
         let cause = std::error::Error::source(&refusal).expect("a cause").to_string();
-        assert_eq!(cause, "format 2 is newer than this program, which reads up to 1");
+        assert_eq!(cause, "format 2 is newer than this release supports (up to 1)");
     }
 }

@@ -1,4 +1,4 @@
-//! Serving: the connections of clients, and the tasks that run beside them.
+//! The registry's accept loop and background tasks.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,14 +18,18 @@ use crate::gc::GcReport;
 use crate::replication::Sender;
 use crate::{Registry, ServeOptions};
 
-/// The most that is read from a connection at a time. A few such pieces are all the memory that a push takes.
+/// Read buffer size per connection in bytes. A push holds only a few such buffers in memory.
 const READ_BUFFER_SIZE: usize = 64 << 10;
-/// Between two renewals of the lease on a bucket.
+/// Interval between renewals of the bucket lease.
 const LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(20);
 
 impl Registry {
-    /// Serves on a listener, collects garbage by the timer, and replicates, until `stop` is cancelled. Open answers then
-    /// have [`SHUTDOWN_TIMEOUT`](crate::SHUTDOWN_TIMEOUT) to finish.
+    /// Serves requests and runs garbage collection and replication until `stop` is canceled. In-flight
+    /// responses then have [`SHUTDOWN_TIMEOUT`](crate::SHUTDOWN_TIMEOUT) to finish.
+    ///
+    /// # Errors
+    ///
+    /// Fails if TLS is enabled and the listener's local address cannot be determined.
     pub async fn serve(
         self: &Arc<Self>,
         listener: TcpListener,
@@ -42,13 +46,14 @@ impl Registry {
             }
         }
         match front.tls {
-            // The head of an answer from a bucket is sent before its body, which must not wait for an ACK.
+            // Disable Nagle's algorithm: a body streamed from a bucket follows the headers separately and
+            // must not wait for an ACK.
             None => serve_until(listener.tap_io(|stream| drop(stream.set_nodelay(true))), router, stop).await,
             Some(tls) => serve_until(tls.listen(listener)?, router, stop).await,
         }
         tasks.shutdown().await;
         if let Err(problem) = self.blocking(Registry::close).await {
-            tracing::warn!(%problem, "the next registry must wait until the lease on the storage has lapsed");
+            tracing::warn!(%problem, "failed to release the storage lease; the next registry must wait for it to expire");
         }
         Ok(())
     }
@@ -57,20 +62,22 @@ impl Registry {
         loop {
             tokio::time::sleep(LEASE_RENEW_INTERVAL).await;
             if let Err(problem) = self.blocking(|registry| registry.storage.hold()).await {
-                tracing::warn!(problem = chain(&problem), "renew the lease on the storage");
+                tracing::warn!(problem = chain(&problem), "failed to renew the storage lease");
             }
         }
     }
 
     async fn collect_by_timer(self: Arc<Self>) {
         loop {
-            // A registry that has just started has other work.
+            // Sleep first to avoid competing with startup work.
             tokio::time::sleep(self.options.collect_every).await;
             match self.blocking(|registry| registry.collect(registry.options.blob_grace)).await {
                 Ok(GcReport { manifests, blobs, bytes, uploads, .. }) => {
-                    tracing::info!(manifests, blobs, bytes, uploads, "registry collected");
+                    tracing::info!(manifests, blobs, bytes, uploads, "registry garbage collection finished");
                 }
-                Err(problem) => tracing::error!(error = chain(&problem), "collection of the registry"),
+                Err(problem) => {
+                    tracing::error!(error = chain(&problem), "registry garbage collection failed")
+                }
             }
         }
     }

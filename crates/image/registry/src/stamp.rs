@@ -1,10 +1,11 @@
-//! A stamp tells whether a file is still the one that was read.
+//! Detects whether a file has changed since it was read.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// These values change when a file is written or replaced. Programs can't set the change time back.
+/// File metadata that changes when the file is written or replaced. Uses ctime, which applications cannot
+/// backdate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FileStamp {
     device: u64,
@@ -14,7 +15,8 @@ pub(crate) struct FileStamp {
 }
 
 impl FileStamp {
-    /// Taken before the file is read, so a change during the reading is noticed next time.
+    /// Reads a file's stamp. Call this before reading the file, so that a concurrent write is detected next
+    /// time.
     pub fn from_path(path: &Path) -> io::Result<FileStamp> {
         let meta = std::fs::metadata(path)?;
         Ok(FileStamp {

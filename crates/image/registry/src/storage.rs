@@ -1,7 +1,8 @@
-//! A storage holds blobs by their digests, and small records by their paths: in a folder, or in a bucket of S3.
+//! Storage backends for blobs (keyed by digest) and small records (keyed by path): a directory or an S3
+//! bucket.
 //!
-//! Both have the same layout. What a method has written is durable when it returns, and is whole or absent.
-//! Only one registry writes to a storage at a time. The tests of the protocol run on both.
+//! Both use the same layout, and the protocol tests run against both. Writes are atomic and are durable on
+//! return. Only one registry may write to a storage at a time.
 
 use std::fmt::Debug;
 use std::ops::Range;
@@ -22,114 +23,118 @@ pub(crate) use dir::DirStorage;
 
 type Result<T> = std::result::Result<T, Problem>;
 
-/// Version of the layout, in the record [`FORMAT_RECORD`].
+/// Layout version, stored in [`FORMAT_RECORD`].
 const FORMAT: u32 = 1;
 const FORMAT_RECORD: &str = "repositories/_format";
 
-/// What is known about a blob.
+/// Blob metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stat {
     pub size: u64,
-    /// When it was stored or touched.
+    /// When the blob was stored or last touched.
     pub time: SystemTime,
 }
 
-/// A storage. Its methods block, except [`Storage::read`] and [`Storage::address`]. `None` and `false` always mean that
-/// something is not there, and never that the storage has failed: the collector relies on that.
+/// A storage backend. All methods block except [`Storage::read`] and [`Storage::address`].
+///
+/// `None` and `false` must mean that an object does not exist, never that the backend failed. Garbage
+/// collection relies on this.
 pub(crate) trait Storage: Debug + Send + Sync {
-    /// The text of a record, and when it was written.
+    /// Returns a record's content and modification time.
     fn record(&self, path: &str) -> Result<Option<(String, SystemTime)>>;
 
     /// Writes or replaces a record.
     fn put_record(&self, path: &str, text: &str) -> Result<()>;
 
-    /// Removes a record, if it is there.
+    /// Removes a record if it exists.
     fn remove_record(&self, path: &str) -> Result<()>;
 
-    /// The names of the records and folders in a folder, sorted.
+    /// Lists the records and subdirectories of `dir` in sorted order.
     fn list(&self, dir: &str) -> Result<Vec<String>>;
 
-    /// Removes a folder if it is empty.
+    /// Removes a directory if it is empty.
     fn remove_dir(&self, _dir: &str) -> Result<()> {
         Ok(())
     }
 
-    /// Describes a blob.
+    /// Returns a blob's size and modification time.
     fn stat(&self, digest: &Digest) -> Result<Option<Stat>>;
 
-    /// Whether a blob is there, for somebody who is going to rely on it.
+    /// Returns whether a blob exists and is safe to reference, updating its modification time if the backend
+    /// can.
     fn touch(&self, digest: &Digest) -> Result<bool>;
 
-    /// All blobs.
+    /// Lists all blobs.
     fn blobs(&self) -> Result<Vec<(Digest, Stat)>>;
 
-    /// Removes a blob, if it is there.
+    /// Removes a blob if it exists.
     fn remove_blob(&self, digest: &Digest) -> Result<()>;
 
-    /// Begins a blob.
+    /// Starts writing a new blob.
     fn blob_writer(&self) -> Result<Box<dyn BlobWriter>>;
 
-    /// A whole small blob, verified.
+    /// Reads a blob of at most `limit` bytes into memory and verifies its digest.
     fn document(&self, digest: &Digest, limit: u64) -> Result<Vec<u8>>;
 
-    /// Streams bytes of a blob.
+    /// Streams a byte range of a blob.
     fn read(&self, digest: &Digest, range: Range<u64>) -> ChunkStream;
 
-    /// An address at which a client can fetch a blob by itself.
+    /// Returns a URL from which clients can download the blob directly.
     fn address(&self, _digest: &Digest) -> Option<String> {
         None
     }
 
-    /// Makes sure that this registry is the one that writes, for the next moments.
+    /// Acquires or renews the write lease.
     fn hold(&self) -> Result<()> {
         Ok(())
     }
 
-    /// Leaves the storage to others.
+    /// Releases the write lease.
     fn release(&self) -> Result<()> {
         Ok(())
     }
 
-    /// Waits until lists show all that was written so far.
+    /// Waits until listings reflect all earlier writes.
     fn settle(&self) -> Result<()> {
         Ok(())
     }
 
-    /// Removes the remains of uploads that nobody can continue, and counts them.
+    /// Removes abandoned uploads and returns their number.
     fn clear_uploads(&self) -> Result<u64> {
         Ok(0)
     }
 }
 
-/// A blob on its way into a storage. Dropping it gives the blob up. After an error that [may pass](Problem::may_pass), it
-/// can be used on.
+/// A writer for a new blob. Dropping it discards the data. It remains usable after a
+/// [transient](Problem::may_pass) error.
 pub(crate) trait BlobWriter: Debug + Send {
-    /// How many bytes it has.
+    /// Returns the number of bytes written.
     fn length(&self) -> u64;
 
-    /// Tells early which digest the blob will have, which may save a copy.
+    /// Announces the expected digest, which may avoid a copy.
     fn hint_digest(&mut self, _digest: &Digest) {}
 
-    /// Appends bytes; after an error, maybe some of them.
+    /// Appends `bytes`. On error, a prefix may have been written.
     fn append(&mut self, bytes: &[u8]) -> Result<()>;
 
     /// Verifies the digest, and stores the blob.
     fn commit(&mut self, digest: &Digest) -> Result<()>;
 }
 
-/// Refuses the layout of a newer program, and says whether the record has to be written. Records of 0.1 have no number.
+/// Returns whether the format record must be written (version 0.1 had none). Rejects formats newer than this
+/// build supports.
 fn lacks_format(found: Option<&str>) -> Result<bool> {
     match found.map(str::trim) {
-        // After a power loss, some file systems keep only the name.
+        // Some file systems leave an empty file after a power loss.
         None | Some("") => Ok(true),
         Some(found) if found.parse::<u32>().is_ok_and(|found| found <= FORMAT) => Ok(false),
         Some(found) => Err(Problem::Storage(
-            format!("format {found} is newer than this program, which reads up to {FORMAT}").into(),
+            format!("format {found} is newer than this version of Gantry supports (up to {FORMAT})").into(),
         )),
     }
 }
 
-/// A name that nothing else has.
+/// Generates a random 128-bit name in hex.
 pub(crate) fn random_name() -> Result<String> {
     let mut random = [0u8; 16];
     getrandom::fill(&mut random).map_err(|error| Problem::Storage(Box::new(error)))?;

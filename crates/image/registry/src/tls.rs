@@ -1,5 +1,5 @@
-//! TLS of the registry: its certificate, which is read again when the files change, and a listener that
-//! performs handshakes beside open connections.
+//! Registry TLS: a certificate that is reloaded when its files change, and a listener that performs
+//! handshakes concurrently.
 
 use parking_lot::Mutex;
 use std::io;
@@ -23,56 +23,61 @@ use crate::stamp::FileStamp;
 
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many may be under way.
+/// Maximum number of concurrent handshakes.
 const HANDSHAKE_CONCURRENCY: usize = 128;
 
-/// A certificate that can't be used.
+/// An error loading the server certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// Not readable, or not PEM.
-    #[error("read {what} in {}", path.display())]
+    /// A file is unreadable or not valid PEM.
+    #[error("failed to read {what} in {}", path.display())]
     Pem {
-        /// What was expected.
+        /// The expected content: the certificate or the private key.
         what: &'static str,
-        /// The file.
+        /// Path of the PEM file.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O or parse error.
         #[source]
         source: pem::Error,
     },
-    /// A file that can't be looked at.
-    #[error("look at {}", path.display())]
+    /// A file's metadata could not be read.
+    #[error("failed to access {}", path.display())]
     File {
-        /// The file.
+        /// Path of the certificate or key.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// Certificate and key do not match, or are of an unknown kind.
-    #[error("use the certificate {} with the key {}", certificate.display(), key.display())]
+    /// The certificate and key do not match or use an unsupported algorithm.
+    #[error("cannot use the certificate {} with the key {}", certificate.display(), key.display())]
     Pair {
-        /// The certificate's file.
+        /// Path of the certificate.
         certificate: PathBuf,
-        /// The key's file.
+        /// Path of the private key.
         key: PathBuf,
-        /// The cause.
+        /// The error reported by rustls.
         #[source]
         source: rustls::Error,
     },
-    /// TLS can't be set up at all.
-    #[error("configure TLS")]
+    /// The TLS configuration could not be built.
+    #[error("failed to configure TLS")]
     Setup(#[source] rustls::Error),
 }
 
-/// The registry's certificate.
+/// The registry's TLS server configuration.
 #[derive(Clone, Debug)]
 pub struct Tls {
     config: Arc<ServerConfig>,
 }
 
 impl Tls {
-    /// Reads a certificate (with the intermediate ones) and its key.
+    /// Loads a certificate chain and its private key from PEM files.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file is unreadable or malformed, or the key is unsupported or does not match the
+    /// certificate.
     pub fn open(certificate: &Path, key: &Path) -> Result<Tls, TlsError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let files = Files { certificate: certificate.to_owned(), key: key.to_owned() };
@@ -86,7 +91,11 @@ impl Tls {
         Ok(Tls { config: Arc::new(config) })
     }
 
-    /// Accepts a listener's connections, and returns those whose handshake is done.
+    /// Wraps `listener` so that it yields connections after their TLS handshake.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the listener's local address cannot be determined.
     pub fn listen(&self, listener: TcpListener) -> io::Result<TlsListener> {
         let address = listener.local_addr()?;
         let (done, incoming) = mpsc::channel(16);
@@ -132,7 +141,7 @@ struct LoadedCertificate {
     key: Arc<CertifiedKey>,
 }
 
-/// Returns the certificate that is in the files now, or the last good one if that can't be used.
+/// A resolver that reloads the certificate when its files change and keeps the last valid one on error.
 #[derive(Debug)]
 struct ReloadingResolver {
     files: Files,
@@ -142,18 +151,18 @@ struct ReloadingResolver {
 impl ResolvesServerCert for ReloadingResolver {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let mut loaded = self.loaded.lock();
-        // A file that is missing for a moment is about to be replaced.
+        // Ignore a missing file: it is probably being replaced.
         if let Some(stamps) = self.files.stamps().ok().filter(|stamps| *stamps != loaded.stamps) {
             loaded.stamps = stamps;
             match self.files.load() {
                 Ok(key) => {
-                    tracing::info!(path = %self.files.certificate.display(), "the registry's certificate was renewed");
+                    tracing::info!(path = %self.files.certificate.display(), "reloaded the registry's certificate");
                     loaded.key = key;
                 }
                 Err(error) => {
                     tracing::error!(
                         error = gantry_model::error::chain(&error),
-                        "the former certificate stays in use"
+                        "failed to reload the registry's certificate; keeping the previous one"
                     );
                 }
             }
@@ -162,7 +171,7 @@ impl ResolvesServerCert for ReloadingResolver {
     }
 }
 
-/// Connections that are ready for requests.
+/// A listener that yields established TLS connections.
 #[derive(Debug)]
 pub struct TlsListener {
     incoming: mpsc::Receiver<(TlsStream<TcpStream>, SocketAddr)>,
@@ -183,7 +192,7 @@ impl axum::serve::Listener for TlsListener {
     async fn accept(&mut self) -> (Self::Io, Self::Addr) {
         match self.incoming.recv().await {
             Some(connection) => connection,
-            // The task ends with the listener only.
+            // The accept task runs until the listener is dropped.
             None => std::future::pending().await,
         }
     }
@@ -207,8 +216,8 @@ async fn accept_handshakes(
             accepted = listener.accept() => match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    // Most likely there are no free file descriptors: other connections must end first.
-                    tracing::error!(%error, "accept a connection to the registry");
+                    // Probably out of file descriptors; wait for other connections to close.
+                    tracing::error!(%error, "failed to accept a registry connection");
                     tokio::time::sleep(Duration::from_secs(1)).await;
                     continue;
                 }
@@ -216,15 +225,15 @@ async fn accept_handshakes(
             Some(_) = under_way.join_next() => continue,
         };
         if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%peer, %error, "a connection to the registry is gone already");
+            tracing::debug!(%peer, %error, "registry connection closed before the TLS handshake");
             continue;
         }
         let (acceptor, done) = (acceptor.clone(), done.clone());
         under_way.spawn(async move {
             match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
                 Ok(Ok(stream)) => drop(done.send((stream, peer)).await),
-                Ok(Err(error)) => tracing::debug!(%peer, %error, "TLS handshake with a client"),
-                Err(_) => tracing::debug!(%peer, "TLS handshake with a client took too long"),
+                Ok(Err(error)) => tracing::debug!(%peer, %error, "TLS handshake failed"),
+                Err(_) => tracing::debug!(%peer, "TLS handshake timed out"),
             }
         });
     }

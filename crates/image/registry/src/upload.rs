@@ -1,4 +1,4 @@
-//! An upload is a blob that arrives in pieces, in one request or several.
+//! Blob upload sessions, both monolithic and chunked.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -19,35 +19,35 @@ use crate::storage::BlobWriter;
 
 type Result<T> = std::result::Result<T, Problem>;
 
-/// Pieces between the network and the disk. More would cost memory for each push.
+/// Number of chunks buffered between the network and the storage. Kept small to limit memory per push.
 const CHUNK_QUEUE_LEN: usize = 2;
-/// How long a client may be silent within a request.
+/// Maximum time without data while reading a request body.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-/// The most uploads that may be open at a time. Each holds a descriptor and a file.
+/// Maximum number of open uploads. Each holds a file descriptor and a temporary file.
 const MAX_OPEN_UPLOADS: usize = 4096;
 
-/// The uploads that are open.
+/// The open upload sessions.
 #[derive(Debug, Default)]
 pub struct Uploads(Mutex<HashMap<String, Session>>);
 
 #[derive(Clone, Debug)]
 struct Session {
     name: Name,
-    /// Empty once the upload is finished or cancelled.
+    /// `None` once the upload is finished or canceled.
     blob_writer: Arc<tokio::sync::Mutex<Option<Box<dyn BlobWriter>>>>,
     used: Instant,
 }
 
-/// An open upload as a request sees it.
+/// Exclusive access to an upload session for one request.
 #[derive(Debug)]
 pub struct OpenUpload {
-    /// Its id, part of its address.
+    /// The session ID, which appears in the upload URL.
     pub id: String,
     blob_writer: tokio::sync::OwnedMutexGuard<Option<Box<dyn BlobWriter>>>,
 }
 
 impl OpenUpload {
-    /// How many bytes are there.
+    /// Returns the number of bytes received so far.
     pub fn offset(&self) -> u64 {
         self.blob_writer.as_ref().map_or(0, |intake| intake.length())
     }
@@ -58,7 +58,7 @@ impl Uploads {
         self.0.lock()
     }
 
-    /// Ends uploads that nobody has used for this long, and removes their files.
+    /// Cancels uploads that have been unused for `idle` and removes their files.
     pub fn expire(&self, idle: Duration) {
         let now = Instant::now();
         self.sessions().retain(|_, session| now.duration_since(session.used) < idle);
@@ -66,7 +66,11 @@ impl Uploads {
 }
 
 impl Registry {
-    /// Opens an upload and returns its id. Blocks.
+    /// Starts an upload session and returns its ID. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if too many uploads are open or the storage is not writable.
     pub fn start_upload(&self, name: &Name) -> Result<String> {
         let mut random = [0u8; 16];
         getrandom::fill(&mut random).map_err(|error| Problem::Storage(Box::new(error)))?;
@@ -80,7 +84,12 @@ impl Registry {
         Ok(id)
     }
 
-    /// Takes an upload for one request; a second request on the same upload is refused while the first runs.
+    /// Locks an upload session for one request.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Problem::UploadUnknown`] if the repository has no such session, and
+    /// [`Problem::UploadInvalid`] if another request is using it.
     pub fn open_upload(&self, name: &Name, id: &str) -> Result<OpenUpload> {
         let mut sessions = self.uploads.sessions();
         let session =
@@ -95,13 +104,19 @@ impl Registry {
         Ok(OpenUpload { id: id.to_owned(), blob_writer })
     }
 
-    /// Appends a request's body, which may name the digest of the whole blob. What has arrived before a client disconnected,
-    /// or before the storage had an outage, stays and counts.
+    /// Appends a request body to an upload. `digest` is the digest of the whole blob, if known.
+    ///
+    /// Data received before a client disconnect or a storage outage is kept, so the upload can be resumed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the session has ended, the body is interrupted or times out, or the write fails. A permanent
+    /// storage error also ends the session.
     pub async fn append(&self, open: &mut OpenUpload, digest: Option<Digest>, body: Body) -> Result<()> {
         let Some(intake) = open.blob_writer.take() else { return Err(Problem::UploadUnknown) };
         let received = receive(intake, digest, body).await;
         let (intake, result) = received.inspect_err(|_| {
-            // The storage failed and the pieces are lost, so the upload cannot continue.
+            // The data written so far is lost, so the upload cannot be resumed.
             self.uploads.sessions().remove(&open.id);
         })?;
         *open.blob_writer = Some(intake);
@@ -111,8 +126,12 @@ impl Registry {
         result
     }
 
-    /// Finishes an upload: verifies the digest, stores the blob and puts it into the repository. After an outage of the
-    /// storage, the upload stays open.
+    /// Verifies an upload's digest, stores the blob and links it into the repository.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the session has ended, the content does not match `digest`, or the write fails. The session
+    /// stays open only after a transient storage error.
     pub async fn finish_upload(
         self: &Arc<Self>,
         name: &Name,
@@ -131,27 +150,27 @@ impl Registry {
         .await
     }
 
-    /// Ends an upload without a blob.
+    /// Cancels an upload and discards its data.
     pub fn cancel_upload(&self, mut open: OpenUpload) {
         drop(open.blob_writer.take());
         self.uploads.sessions().remove(&open.id);
     }
 
-    /// How many uploads are open.
+    /// Returns the number of open upload sessions.
     pub fn open_uploads(&self) -> usize {
         self.uploads.sessions().len()
     }
 
-    /// Stores a blob, and puts it into the repository. Blocks.
+    /// Commits a blob and links it into the repository. Performs blocking I/O.
     pub(crate) fn commit(&self, name: &Name, intake: &mut dyn BlobWriter, digest: &Digest) -> Result<()> {
-        // The collector must not come between storing the blob and recording its place in the repository.
+        // Prevent garbage collection between storing and linking the blob.
         let _pass = self.gc_lock.keep([*digest]);
         intake.commit(digest)?;
         self.blob_leases.make(name, digest);
         self.repositories.link_blob(name, digest)
     }
 
-    /// The size of a blob, if the repository has it. Blocks.
+    /// Returns a blob's size if the repository contains it. Performs blocking I/O.
     pub(crate) fn blob_size(&self, name: &Name, digest: &Digest) -> Result<Option<u64>> {
         match self.repositories.has_blob(name, digest)? {
             true => Ok(self.storage.stat(digest)?.map(|stat| stat.size)),
@@ -159,7 +178,12 @@ impl Registry {
         }
     }
 
-    /// The same for a client that will not send the blob if it is here. From now on the collector spares it for a while.
+    /// Returns a blob's size if the repository contains it, and leases the blob so that a client can safely
+    /// skip uploading it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the storage cannot be read or the blob's timestamp cannot be updated.
     pub fn lease_blob(&self, name: &Name, digest: &Digest) -> Result<Option<u64>> {
         let _pass = self.gc_lock.keep([*digest]);
         let size = self.blob_size(name, digest)?;
@@ -170,13 +194,18 @@ impl Registry {
         Ok(size)
     }
 
-    /// Adds a blob of another repository (or of this one, if none is named) to this one; `false` if it is not
-    /// there. Blocks.
+    /// Mounts a blob from repository `from` (default: `name`) into `name`. Returns `false` if the source
+    /// lacks the blob. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the storage cannot be read or the link cannot be written.
     pub fn mount(&self, name: &Name, digest: &Digest, from: Option<&Name>) -> Result<bool> {
         Ok(self.repositories.has_blob(from.unwrap_or(name), digest)? && self.adopt(name, digest)?)
     }
 
-    /// Adds a blob of the storage to a repository; `false` if it is not there. Blocks.
+    /// Links a stored blob into a repository. Returns `false` if the blob does not exist. Performs blocking
+    /// I/O.
     pub(crate) fn adopt(&self, name: &Name, digest: &Digest) -> Result<bool> {
         let _pass = self.gc_lock.keep([*digest]);
         if !self.storage.touch(digest)? {
@@ -187,7 +216,8 @@ impl Registry {
     }
 }
 
-/// Writes a body to a blob on a thread that may block. Returns the blob whenever it is still usable.
+/// Copies `body` to a blob writer on a blocking thread. Returns the writer with the outcome, or an outer
+/// error if the writer is no longer usable.
 pub(crate) async fn receive(
     mut intake: Box<dyn BlobWriter>,
     digest: Option<Digest>,
@@ -221,7 +251,7 @@ pub(crate) async fn receive(
                 if let Ok(data) = frame.into_data()
                     && pieces.send(data).await.is_err()
                 {
-                    // The writer failed, and says why below.
+                    // The writer failed; its error is returned below.
                     break;
                 }
             }
@@ -232,7 +262,7 @@ pub(crate) async fn receive(
     Ok((intake, written.and(result)))
 }
 
-/// A version 4 UUID (RFC 9562).
+/// Formats random bytes as a version 4 UUID (RFC 9562).
 fn uuid(mut bytes: [u8; 16]) -> String {
     bytes[6] = bytes[6] & 0x0f | 0x40;
     bytes[8] = bytes[8] & 0x3f | 0x80;

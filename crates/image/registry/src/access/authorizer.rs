@@ -1,4 +1,4 @@
-//! The warden: somebody else who has users and rights for the registry. The daemon is one, for the users of its cluster.
+//! Interface for external sources of users and permissions. The daemon implements it for the cluster's users.
 
 use std::fmt::Debug;
 use std::net::IpAddr;
@@ -8,28 +8,28 @@ use http::StatusCode;
 
 use crate::problem::Problem;
 
-/// Decides about the requests that the registry's own settings leave open, and hears of the others.
+/// Authorizes requests that the registry's own settings do not decide, and is notified of those that they do.
 pub trait ExternalAuthorizer: Debug + Send + Sync {
-    /// Whether it has users now. Without them, the registry's own settings alone decide.
+    /// Returns whether any users exist. If not, only the registry's own settings apply.
     fn has_users(&self) -> bool;
 
-    /// Lets a request in, or says why not.
+    /// Authorizes a request, or returns the reason for denying it.
     fn admit<'a>(
         &'a self,
         knock: AccessRequest<'a>,
     ) -> BoxFuture<'a, Result<Box<dyn Authorization>, Problem>>;
 }
 
-/// A request that was let in.
+/// The permissions of an authorized request.
 pub trait Authorization: Send + Sync {
-    /// Whether its client may read a repository.
+    /// Returns whether the client may read `repository`.
     fn sees(&self, repository: &str) -> bool;
 
-    /// Hears how it has ended.
+    /// Records the response status once the request completes.
     fn end(&self, status: StatusCode);
 }
 
-/// The pass of a request that no warden has to know about.
+/// Full access, for requests that bypass the external authorizer.
 pub(crate) struct Unrestricted;
 
 impl Authorization for Unrestricted {
@@ -40,53 +40,53 @@ impl Authorization for Unrestricted {
     fn end(&self, _: StatusCode) {}
 }
 
-/// A request, as a warden sees it.
+/// A request submitted to an [`ExternalAuthorizer`].
 pub struct AccessRequest<'a> {
-    /// Where it comes from.
+    /// The client's IP address.
     pub peer: IpAddr,
-    /// Its method and path.
+    /// The HTTP method and path.
     pub request: String,
-    /// What it wants.
+    /// The requested action.
     pub action: AccessAction<'a>,
-    /// Who wants that.
+    /// The client's credentials.
     pub client: Client,
 }
 
-/// What a request wants, with the name of its repository.
+/// A requested action, with the repository name where one applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccessAction<'a> {
-    /// To learn whether its credentials are right.
+    /// Verify credentials.
     LogIn,
-    /// The names of repositories.
+    /// List repositories.
     List,
-    /// Manifests, blobs or tags.
+    /// Read manifests, blobs or tags.
     Pull(&'a str),
-    /// To send a blob.
+    /// Upload a blob.
     Upload(&'a str),
-    /// To send a manifest, which ends a push.
+    /// Upload a manifest, which completes a push.
     Push(&'a str),
-    /// To remove a manifest or a blob.
+    /// Delete a manifest or a blob.
     Delete(&'a str),
 }
 
-/// What a client has shown.
+/// The credentials that a client presented.
 pub enum Client {
-    /// Nothing.
+    /// No credentials.
     Anonymous,
-    /// A password or a token for the warden. A token needs no user.
+    /// A password or token for the external authorizer to verify.
     Password {
-        /// The name that it gives.
+        /// The username, which may be empty for a token.
         user: String,
-        /// The secret.
+        /// The password or token.
         password: String,
     },
-    /// Credentials about which the registry's own settings have decided.
+    /// Credentials that the registry has already checked against its own settings.
     Own {
-        /// Its name, if the settings know that.
+        /// The username, or empty if unknown.
         user: String,
-        /// Which setting: `htpasswd` or `issuer`.
+        /// The method that checked the credentials: `htpasswd` or `issuer`.
         by: &'static str,
-        /// Why it is refused, if it is.
+        /// The reason for denial, or `None` if access was granted.
         refusal: Option<Problem>,
     },
 }

@@ -1,5 +1,5 @@
-//! Tokens: rights of their bearer, signed by an issuer (the distribution project's token authentication; JWT,
-//! RFC 7519).
+//! Bearer token authentication as defined by the distribution project, using JWTs (RFC 7519) signed by an
+//! external issuer.
 
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,10 +11,10 @@ use serde::Deserialize;
 
 use super::RequiredAccess;
 
-/// The longest token that is looked at.
+/// Maximum token length in bytes.
 const MAX_TOKEN: usize = 64 * 1024;
 
-/// Why a bearer token is refused.
+/// The reason a bearer token was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TokenRefusal {
     Invalid,
@@ -22,7 +22,7 @@ pub(super) enum TokenRefusal {
 }
 
 impl TokenRefusal {
-    /// The `error` attribute of the challenge (RFC 6750, 3.1).
+    /// Returns the challenge's `error` attribute (RFC 6750, section 3.1).
     pub(super) fn code(self) -> &'static str {
         match self {
             Self::Invalid => "invalid_token",
@@ -31,35 +31,35 @@ impl TokenRefusal {
     }
 }
 
-/// The issuer's certificate can't be used.
+/// An error in the token authentication settings.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
-    /// Not readable, or not PEM.
-    #[error("read the certificate of the token issuer in {}", path.display())]
+    /// The certificate file is unreadable or not valid PEM.
+    #[error("failed to read the token issuer's certificate {}", path.display())]
     Pem {
-        /// The file.
+        /// Path of the certificate file.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O or parse error.
         #[source]
         source: pem::Error,
     },
-    /// Nothing in it.
-    #[error("neither a certificate nor a public key is in {}", .0.display())]
+    /// The file contains no certificate or public key.
+    #[error("no certificate or public key found in {}", .0.display())]
     Empty(PathBuf),
-    /// A key of a kind that cannot verify any signature here.
-    #[error("{}: a key of RSA, of the curves P-256 or P-384, or of Ed25519 is expected", .0.display())]
+    /// The file contains an unsupported key type.
+    #[error("unsupported key in {}: expected RSA, P-256, P-384 or Ed25519", .0.display())]
     Kind(PathBuf),
-    /// A text that can't stand in a challenge.
-    #[error("{name} {value:?}: quotes, backslashes and control characters can't be in a challenge")]
+    /// A setting contains characters that are not allowed in a `WWW-Authenticate` challenge.
+    #[error("invalid {name} {value:?}: must be ASCII without quotes, backslashes or control characters")]
     Text {
-        /// Which setting.
+        /// Name of the setting: `realm` or `service`.
         name: &'static str,
-        /// Its value.
+        /// The rejected value.
         value: String,
     },
 }
 
-/// Verifies tokens.
+/// A verifier for the bearer tokens of one issuer.
 #[derive(Debug)]
 pub struct Tokens {
     realm: String,
@@ -83,8 +83,15 @@ struct Grant {
 }
 
 impl Tokens {
-    /// Accepts tokens of `issuer` for `service`, if one of the keys in a PEM file of certificates or public
-    /// keys has signed them. Clients get the tokens at the address `realm`.
+    /// Creates a verifier for tokens that `issuer` issued for `service`.
+    ///
+    /// `certificates` is a PEM file of trusted certificates or public keys. `realm` is the URL where clients
+    /// obtain tokens.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is unreadable, contains no key or contains an unsupported key, or if `realm` or
+    /// `service` cannot be quoted in a challenge.
     pub fn open(
         realm: impl Into<String>,
         service: impl Into<String>,
@@ -95,7 +102,7 @@ impl Tokens {
         Ok(Tokens { realm, service, issuer: issuer.into(), keys: read_keys(certificates)? })
     }
 
-    /// The challenge for a client without the right token (RFC 6750, 3).
+    /// Builds the challenge for a missing or rejected token (RFC 6750, section 3).
     pub(super) fn challenge(&self, scope: Option<&str>, error: Option<&str>) -> String {
         let mut text = format!("Bearer realm=\"{}\",service=\"{}\"", self.realm, self.service);
         for (name, value) in [("scope", scope), ("error", error)] {
@@ -120,7 +127,7 @@ impl Tokens {
         }
     }
 
-    /// The content of a token that is valid at this Unix time.
+    /// Returns the token's claims if it is valid at the Unix time `now`.
     fn claims(&self, token: &str, now: f64) -> Option<Claims> {
         let token = Some(token).filter(|token| token.len() <= MAX_TOKEN)?;
         let expected = Expected { issuer: &self.issuer, audience: &self.service, now };

@@ -1,7 +1,8 @@
-//! A fill is the one download of a blob that is missing in the cache, however many clients want it.
+//! Cache fills: a single download of a missing blob, shared by all clients that request it.
 //!
-//! The bytes go to the storage and to a file without a name, which the clients read while it grows. They get the last
-//! byte only when the blob is verified and stored, so a wrong blob never looks complete. A fill goes on if they leave.
+//! Data is written to the storage and to an anonymous file that clients read as it grows. The last byte is
+//! withheld until the blob is verified and stored, so a corrupt blob never looks complete. A fill continues
+//! if its clients disconnect.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
@@ -25,13 +26,14 @@ use crate::repository::Name;
 use crate::storage::ChunkStream;
 use crate::upload::receive;
 
-/// The fills under way. The upstream decides for each repository who may have a blob.
+/// In-progress fills. The key includes the repository because the upstream authorizes blob access per
+/// repository.
 #[derive(Debug, Default)]
 pub(super) struct Fills(Mutex<HashMap<(Name, Digest), watch::Receiver<Progress>>>);
 
 #[derive(Clone, Debug, Default)]
 struct Progress {
-    /// The file and the size of the blob, once the upstream has told it.
+    /// The spool file and the blob size, once the upstream has reported the size.
     growing: Option<(Arc<File>, u64)>,
     written: u64,
     end: Option<FillOutcome>,
@@ -52,7 +54,8 @@ impl Fills {
 }
 
 impl Cache {
-    /// Fetches a blob that the repository lacks. Returns its size and its bytes, or `None` if it is stored by now.
+    /// Fetches a blob that is missing from the repository. Returns its size and a data source, or `None` if
+    /// it can now be read from storage.
     pub async fn blob(
         self: &Arc<Self>,
         registry: &Arc<Registry>,
@@ -85,13 +88,14 @@ impl Cache {
         let (cache, (progress, seen)) = (Arc::clone(self), watch::channel(Progress::default()));
         gantry_task::spawn(async move {
             let end = cache.fill(&registry, &name, digest, &progress).await.unwrap_or_else(|problem| {
-                tracing::warn!(%digest, problem = chain(&problem), "a blob is not cached");
+                tracing::warn!(%digest, problem = chain(&problem), "failed to cache a blob");
                 match problem {
                     Problem::Denied(reason) => FillOutcome::Denied(reason),
                     Problem::Waiting(reason) => FillOutcome::Failed(reason),
-                    other => {
-                        FillOutcome::Failed(format!("fetch {digest} from {}: {other}", cache.link.remote))
-                    }
+                    other => FillOutcome::Failed(format!(
+                        "failed to fetch {digest} from {}: {other}",
+                        cache.link.remote
+                    )),
                 }
             });
             cache.fills.all().remove(&(name, digest));
@@ -108,7 +112,7 @@ impl Cache {
         progress: &watch::Sender<Progress>,
     ) -> Result<FillOutcome> {
         let (peer, target) = (self.link.peer(name).await?, name.clone());
-        // Another repository may have brought it.
+        // The blob may already be cached for another repository.
         if registry.blocking(move |registry| registry.storage.touch(&digest)).await? {
             if !peer.has_blob(&digest).await.map_err(|error| self.link.failed(error))? {
                 return Ok(FillOutcome::Unknown);
@@ -120,7 +124,7 @@ impl Cache {
         }
         let found = peer.blob(digest).await.map_err(|error| self.link.failed(error))?;
         let Some((size, mut pieces)) = found else { return Ok(FillOutcome::Unknown) };
-        // Without a size, or without a last byte to hold back, clients wait for the end.
+        // If the size is unknown or zero, there is no last byte to withhold, so clients wait for completion.
         if let Some(size) = size.filter(|size| *size > 0) {
             let file =
                 tempfile::tempfile_in(&registry.spool).map_err(|error| Problem::Storage(Box::new(error)))?;
@@ -136,7 +140,7 @@ impl Cache {
     }
 }
 
-/// Writes the pieces to the file as they pass.
+/// Copies each chunk of the stream to `file` and publishes the progress.
 fn share(pieces: ChunkStream, file: Arc<File>, progress: watch::Sender<Progress>) -> ChunkStream {
     let write = move |piece: bytes::Bytes| {
         let (file, progress) = (Arc::clone(&file), progress.clone());
@@ -151,7 +155,7 @@ fn share(pieces: ChunkStream, file: Arc<File>, progress: watch::Sender<Progress>
     pieces.and_then(write).boxed()
 }
 
-/// Bytes of the file, each as soon as a client may have it.
+/// Streams `range` of the growing file, withholding the blob's last byte until it is stored.
 fn follow(file: Arc<File>, size: u64, progress: watch::Receiver<Progress>, range: Range<u64>) -> ChunkStream {
     let stretches = stream::try_unfold((progress, range), move |(mut progress, range)| async move {
         if range.is_empty() {

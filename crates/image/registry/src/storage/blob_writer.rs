@@ -1,8 +1,8 @@
-//! An intake leads a blob into a bucket. A blob gets its key only after its digest is verified.
+//! Writes blobs to a bucket. A blob appears under its key only after its digest is verified.
 //!
-//! Parts must leave before that, and they name their key. If the client has told the digest first, that is the blob's
-//! own key, and the upload is completed only if the digest is right. Otherwise it is a key below `uploads/`, from
-//! which the server copies the blob. A blob that fits into one part needs neither.
+//! Multipart uploads must name a key before verification. If the client announced the digest, the parts
+//! target the final key and the upload is completed only if the digest matches. Otherwise they are staged
+//! under `uploads/` and copied on the server. A blob that fits in one part is written directly.
 
 use gantry_images::content::ContentError;
 use gantry_images::hasher::Hasher;
@@ -13,15 +13,15 @@ use super::{BlobWriter, BucketStorage, Result, Storage};
 use crate::gc_lock::GcGuard;
 use crate::problem::Problem;
 
-/// A blob on its way into a bucket.
+/// An in-progress blob upload to a bucket.
 #[derive(Debug)]
 pub(super) struct BucketBlobWriter {
     storage: BucketStorage,
     writer: Writer,
     hasher: Hasher,
-    /// Whether the writer has made its object. A commit may be repeated after that.
+    /// Whether the object has been created. A retried commit skips that step.
     is_finished: bool,
-    /// Keeps the collector from the writer's key.
+    /// Protects the writer's key from garbage collection.
     _pass: GcGuard<String>,
 }
 
@@ -61,7 +61,7 @@ impl BlobWriter for BucketBlobWriter {
     fn append(&mut self, mut bytes: &[u8]) -> Result<()> {
         while !bytes.is_empty() {
             if self.is_finished {
-                return Err(Problem::UploadInvalid("it has all its bytes already".to_owned()));
+                return Err(Problem::UploadInvalid("the upload is already complete".to_owned()));
             }
             let (taken, rest) = bytes.split_at(self.storage.wait(self.writer.write(bytes))?);
             self.hasher.update(taken);
@@ -79,12 +79,12 @@ impl BlobWriter for BucketBlobWriter {
         let key = self.storage.blob_key(digest);
         let is_staged = self.writer.key().starts_with(&self.storage.key("uploads/"));
         if !is_staged && self.writer.key() != key {
-            return Err(Problem::UploadInvalid("an earlier request has named another digest".to_owned()));
+            return Err(Problem::UploadInvalid("an earlier request specified a different digest".to_owned()));
         }
-        // The copy may be an upload in parts, too.
+        // The copy may also be a multipart upload, which garbage collection must not abort.
         let _pass = self.storage.0.uploading.keep([key.clone()]);
         self.storage.may_write(&key)?;
-        // A good object is never replaced, because that could fail.
+        // Never overwrite an intact object, because the write could fail.
         if self.storage.stat(digest)?.is_none_or(|stat| stat.size != self.length()) {
             self.store(&key)?;
         }
@@ -95,7 +95,7 @@ impl BlobWriter for BucketBlobWriter {
         {
             tracing::warn!(
                 error = gantry_model::error::chain(&error),
-                "an upload stays until the next collection"
+                "failed to delete a staged upload; garbage collection will remove it"
             );
         }
         Ok(())

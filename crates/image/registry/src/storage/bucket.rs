@@ -1,15 +1,16 @@
-//! The storage in a bucket of S3.
+//! S3 storage backend.
 //!
 //! ```text
-//! PREFIX/blobs/sha256/<digest>     as in a folder
-//! PREFIX/repositories/…            as in a folder
+//! PREFIX/blobs/sha256/<digest>     same as the directory backend
+//! PREFIX/repositories/…            same as the directory backend
 //! PREFIX/uploads/<random>          a large blob whose digest is not known yet
-//! PREFIX/marks/<random>            shows how far the lists are
-//! PREFIX/lease                     which registry writes
+//! PREFIX/marks/<random>            marker used to detect stale listings
+//! PREFIX/lease                     the write lease
 //! ```
 //!
-//! An object must be readable as soon as it is written. Lists may be late: they are completed by what this process has
-//! written lately, and a collection waits until they have caught up with earlier processes.
+//! Objects must have read-after-write consistency, but listings may be eventually consistent. Listings are
+//! merged with this process's recent changes, and garbage collection waits until they reflect the writes of
+//! earlier processes.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::btree_map::Entry;
@@ -35,33 +36,33 @@ use super::{
 use crate::gc_lock::GcLock;
 use crate::problem::Problem;
 
-/// How long a change is remembered for late lists.
+/// How long a change is remembered to correct stale listings.
 const RECENT_CHANGE_TTL: Duration = Duration::from_secs(10 * 60);
-/// How long the start waits for the server.
+/// How long to wait for the S3 server at startup.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a collection looks whether the lists have caught up, with growing pauses: for three seconds.
+/// How many times garbage collection polls for up-to-date listings (about three seconds with backoff).
 const MAX_SETTLE_ATTEMPTS: u32 = 6;
 
-/// A storage in a bucket. Cloning is cheap.
+/// Storage in an S3 bucket. Cloning is cheap.
 #[derive(Clone, Debug)]
 pub(crate) struct BucketStorage(pub(super) Arc<Shared>);
 
 #[derive(Debug)]
 pub(super) struct Shared {
     pub bucket: Bucket,
-    /// Empty, or with a slash at its end.
+    /// Key prefix; either empty or ending in a slash.
     prefix: String,
-    /// Where parts wait.
+    /// Directory where parts are buffered before upload.
     pub spool: PathBuf,
     pub runtime: Handle,
-    /// The keys that uploads of this process write to.
+    /// Keys of this process's in-progress uploads.
     pub uploading: GcLock<String>,
     lease: Lease,
     knows_format: AtomicBool,
     recent_changes: Mutex<RecentChanges>,
 }
 
-/// When each key was written; `None` if it was removed.
+/// Recently changed keys with their write time, or `None` for a deletion.
 #[derive(Debug)]
 struct RecentChanges {
     changes: BTreeMap<String, (Option<SystemTime>, Instant)>,
@@ -69,7 +70,7 @@ struct RecentChanges {
 }
 
 impl BucketStorage {
-    /// Reads the settings, and sends nothing. `data` is the registry's own folder.
+    /// Creates the backend without contacting the server. `data` is the registry's local directory.
     pub fn open(address: &Address, data: &Path, spool: &Path) -> Result<BucketStorage> {
         let bucket = Bucket::open(address).map_err(|error| Problem::Storage(Box::new(error)))?;
         let prefix: String = address.key().split_terminator('/').map(|part| format!("{part}/")).collect();
@@ -85,20 +86,21 @@ impl BucketStorage {
         })))
     }
 
-    /// Succeeds if the server gives any answer soon. A daemon must not wait for all attempts before it starts.
+    /// Checks that the server responds within the startup timeout, so that the daemon need not wait for all
+    /// retries before it starts.
     pub fn answers(&self) -> Result<()> {
         let asked = async {
             tokio::time::timeout(STARTUP_TIMEOUT, self.0.bucket.head(&self.key(FORMAT_RECORD))).await
         };
         let silent = |_| {
             Problem::Waiting(format!(
-                "the registry waits for its bucket: no answer within {STARTUP_TIMEOUT:?}"
+                "the registry's bucket is unavailable: no response within {STARTUP_TIMEOUT:?}"
             ))
         };
         self.wait(asked).map(drop).map_err(silent)
     }
 
-    /// Refuses a bucket that can't be read, or that a newer program has written. Says whether it is a new one.
+    /// Returns whether the bucket is uninitialized. Fails if it is unreadable or uses a newer format.
     pub fn is_new(&self) -> Result<bool> {
         lacks_format(self.record(FORMAT_RECORD)?.as_ref().map(|(text, _)| text.as_str()))
     }
@@ -115,7 +117,7 @@ impl BucketStorage {
         self.key(&format!("blobs/sha256/{}", digest.hex()))
     }
 
-    /// Succeeds if this registry may change the bucket now.
+    /// Checks that this registry holds the write lease.
     fn may_change(&self) -> Result<()> {
         if !self.0.knows_format.load(Ordering::Relaxed) {
             return self.hold();
@@ -123,12 +125,13 @@ impl BucketStorage {
         self.wait(self.0.lease.check())
     }
 
-    /// Succeeds if what is written to this key now will stay.
+    /// Checks the write lease, and that no unacknowledged delete could still remove `key`.
     pub(super) fn may_write(&self, key: &str) -> Result<()> {
         self.may_change()?;
         self.0.bucket.pending_delete(key).map_or(Ok(()), |rest| {
             Err(Problem::Waiting(format!(
-                "the bucket has not answered the removal of {key}; the registry waits {} s more, until that request has expired",
+                "the bucket did not acknowledge the deletion of {key}; retry in {} s, after that request \
+                 has expired",
                 rest.as_secs()
             )))
         })
@@ -147,7 +150,8 @@ impl BucketStorage {
         self.recent_changes().changes.insert(key, (Some(SystemTime::now()), Instant::now()));
     }
 
-    /// This process knows the times of its own writes more exactly than the server tells them.
+    /// Returns an object's modification time, preferring the more precise local record for this process's
+    /// writes.
     fn time(&self, object: &Object) -> SystemTime {
         self.recent_changes().changes.get(&object.key).and_then(|(time, _)| *time).unwrap_or(object.modified)
     }
@@ -159,13 +163,14 @@ impl BucketStorage {
         Ok(())
     }
 
-    /// The keys in a folder, as the server lists them.
+    /// Lists the keys in `dir` without merging recent changes.
     fn listed(&self, dir: &str) -> Result<Vec<String>> {
         let listing = self.wait(self.0.bucket.list(&self.key(dir)))?;
         Ok(listing.objects.into_iter().map(|object| object.key).collect())
     }
 
-    /// Whether a key has the form of those that uploads write to. The bucket may hold the objects of others, too.
+    /// Returns whether `key` looks like a registry upload target. The bucket may also contain unrelated
+    /// objects.
     fn is_of_upload(&self, key: &str) -> bool {
         let digits = |dir, count| {
             let name = key.strip_prefix(&self.key(dir));
@@ -185,7 +190,8 @@ impl Storage for BucketStorage {
     fn put_record(&self, path: &str, text: &str) -> Result<()> {
         let key = self.key(path);
         self.may_write(&key)?;
-        // A write that fails may have happened. Then it must not stay hidden as removed.
+        // A failed write may still take effect, so clear the deletion record that would hide it from
+        // listings.
         if let Entry::Occupied(known) = self.recent_changes().changes.entry(key.clone())
             && known.get().0.is_none()
         {
@@ -223,7 +229,8 @@ impl Storage for BucketStorage {
         Ok(found.map(|object| Stat { size: object.size, time: self.time(&object) }))
     }
 
-    /// The time of an object changes only with a copy of it. So only the claims in memory protect an old blob.
+    /// Only checks existence: S3 cannot update a timestamp without copying the object, so old blobs are
+    /// protected by in-memory leases alone.
     fn touch(&self, digest: &Digest) -> Result<bool> {
         Ok(self.0.bucket.pending_delete(&self.blob_key(digest)).is_none() && self.stat(digest)?.is_some())
     }
@@ -278,17 +285,19 @@ impl Storage for BucketStorage {
         Ok(())
     }
 
-    /// The process is about to end, and its runtime with it. A lease that stays runs out by itself.
+    /// Releases the lease with a short timeout, because the process is exiting. An unreleased lease expires.
     fn release(&self) -> Result<()> {
         let released =
             self.wait(async { tokio::time::timeout(Duration::from_secs(2), self.0.lease.release()).await });
         released.unwrap_or_else(|_| {
-            Err(Problem::Waiting("the bucket does not answer: its lease runs out by itself".to_owned()))
+            Err(Problem::Waiting(
+                "timed out releasing the bucket lease; it will expire automatically".to_owned(),
+            ))
         })
     }
 
-    /// Lists that show a mark of this process show what earlier processes have written. A mark that is not shown in time
-    /// stays, so the next collection succeeds even if the lists are always late.
+    /// Waits until a listing shows this process's marker, which implies that it reflects earlier processes'
+    /// writes. The marker is kept on timeout, so the next run succeeds even if listings always lag.
     fn settle(&self) -> Result<()> {
         let path = format!("marks/{}", self.0.lease.process());
         if self.record(&path)?.is_none() {
@@ -303,13 +312,13 @@ impl Storage for BucketStorage {
             }
         }
         Err(Problem::Waiting(format!(
-            "the lists of the bucket are late: nothing is collected until they show the object {mark}"
+            "bucket listings are stale: garbage collection is postponed until they include the object {mark}"
         )))
     }
 
     fn clear_uploads(&self) -> Result<u64> {
         let mut cleared = 0;
-        // Only this process writes, so what it does not use is abandoned.
+        // This process is the only writer, so any upload that it is not using is abandoned.
         let take =
             |key: &String| self.is_of_upload(key).then(|| self.0.uploading.take(key.clone())).flatten();
         for upload in self.wait(self.0.bucket.unfinished(&self.0.prefix))? {

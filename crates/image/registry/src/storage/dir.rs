@@ -1,5 +1,5 @@
-//! The storage in a folder. Blobs are the content store of the images crate. Every record is one file that is written
-//! under another name and then renamed.
+//! Directory storage backend. Blobs live in a `gantry_images` content store. Each record is a file, replaced
+//! atomically by a rename.
 
 use parking_lot::RwLock;
 use std::fs::{self, File};
@@ -19,12 +19,12 @@ use super::{
 use crate::problem::Problem;
 use crate::range;
 
-/// A storage in a folder.
+/// Storage in a local directory.
 #[derive(Debug)]
 pub(crate) struct DirStorage {
     root: PathBuf,
     content: ContentStore,
-    /// Held for reading while a record is written, and for writing while an empty folder is removed.
+    /// Read-locked while a record is written, and write-locked while an empty directory is removed.
     dirs: RwLock<()>,
 }
 
@@ -43,7 +43,7 @@ fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 impl DirStorage {
-    /// Opens or creates it.
+    /// Opens or creates the storage at `root`, discarding partial uploads.
     pub fn open(root: &Path, content: ContentStore) -> Result<DirStorage> {
         content.expire_partials(SystemTime::now() + Duration::from_secs(1))?;
         let dir = DirStorage { root: root.to_owned(), content, dirs: RwLock::default() };
@@ -74,9 +74,9 @@ impl Storage for DirStorage {
         });
         written.map_err(failed("write", &tmp))?;
         let _stays = self.dirs.read();
-        fs::create_dir_all(directory).map_err(failed("create folder", directory))?;
+        fs::create_dir_all(directory).map_err(failed("create directory", directory))?;
         fs::rename(&tmp, &target).map_err(failed("rename to", &target))?;
-        File::open(directory).and_then(|dir| dir.sync_all()).map_err(failed("sync folder", directory))
+        File::open(directory).and_then(|dir| dir.sync_all()).map_err(failed("sync directory", directory))
     }
 
     fn remove_record(&self, path: &str) -> Result<()> {
@@ -150,7 +150,7 @@ impl Storage for DirStorage {
 
 #[derive(Debug)]
 struct FileBlobWriter {
-    /// None after the commit.
+    /// `None` after the commit.
     ingest: Option<Ingest>,
     content: ContentStore,
 }

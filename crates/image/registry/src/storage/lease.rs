@@ -1,8 +1,10 @@
-//! The lease makes one registry the writer of a bucket, because only the writer knows what pushes under way rely on.
+//! The bucket's write lease. There can be only one writer, because only it knows which blobs in-progress
+//! pushes need.
 //!
-//! It is an object that its holder rewrites again and again. Another registry is refused while that object is young, by the
-//! server's clock. The holder begins no write long after its last renewal, by its own clock. So no two clocks are compared.
-//! A registry that has lost the lease stays without it until it is started again: what it knows is out of date.
+//! The lease is an object that its holder rewrites periodically. Other registries are rejected until it
+//! expires by the server's clock, and the holder starts writes only shortly after a renewal by its own clock,
+//! so two clocks are never compared. A registry that loses the lease has stale state and cannot reacquire the
+//! lease without a restart.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::path::Path;
@@ -14,43 +16,45 @@ use serde::{Deserialize, Serialize};
 use super::{Result, random_name};
 use crate::problem::Problem;
 
-/// So long after a renewal has begun, writes may begin.
+/// How long after the start of a renewal the holder may start writes.
 const LEASE_VALIDITY: Duration = Duration::from_secs(30);
-/// So many seconds after a renewal, others may take the lease. The difference leaves time for writes under way.
+/// Seconds after a renewal until another registry may take the lease. The margin over [`LEASE_VALIDITY`] lets
+/// in-flight writes finish.
 const LEASE_EXPIRY_SECS: u64 = 90;
 
-/// The content of the object.
+/// The JSON content of the lease object.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Holder {
-    /// For people: the machine and the data folder.
+    /// Hostname and data directory, for error messages.
     name: String,
-    /// Stays with the data folder. Only one process has that, so its next one need not wait.
+    /// Persistent ID of the data directory. Only one process can use that directory, so a restarted registry
+    /// can reclaim its lease immediately.
     #[serde(rename = "folder")]
     dir: String,
     process: String,
     seconds: u64,
-    /// Makes each renewal another version.
+    /// A nonce that gives each renewal a distinct object version.
     renewal: String,
 }
 
 #[derive(Clone, Debug)]
 enum State {
     Wanted,
-    /// With the beginning of the last renewal.
+    /// Held, with the start time of the last renewal.
     Held(Instant),
-    /// With the reason.
+    /// Lost or released, with the reason.
     Ended(String),
 }
 
-/// The lease of one registry.
+/// A registry's handle to the write lease.
 #[derive(Debug)]
 pub(super) struct Lease {
     bucket: Bucket,
     key: String,
     own: Holder,
     state: Mutex<State>,
-    /// Held during a renewal. It has the end and the reason of the last one that failed.
+    /// Serializes renewals and stores the end time and error of the last failed one.
     renewing: tokio::sync::Mutex<Option<(Instant, String)>>,
 }
 
@@ -71,7 +75,7 @@ impl Lease {
         self.state.lock()
     }
 
-    /// The name of this process.
+    /// Returns this process's random ID.
     pub fn process(&self) -> &str {
         &self.own.process
     }
@@ -80,12 +84,12 @@ impl Lease {
         matches!(*self.state(), State::Held(since) if since.elapsed() < LEASE_VALIDITY)
     }
 
-    /// Succeeds if a write may begin now.
+    /// Checks that a write may start now, renewing the lease if necessary.
     pub async fn check(&self) -> Result<()> {
         if self.is_valid() { Ok(()) } else { self.renew().await }
     }
 
-    /// Takes or renews the lease. Those who come during a renewal share its result.
+    /// Acquires or renews the lease. Concurrent callers share the result.
     pub async fn renew(&self) -> Result<()> {
         let came = Instant::now();
         let mut failure = self.renewing.lock().await;
@@ -108,7 +112,8 @@ impl Lease {
             seen.as_ref().map_or(Condition::Absent, |seen| Condition::Version(&seen.object.version));
         if let Err(error) = self.bucket.put(&self.key, text.clone(), condition).await {
             match error.status().map(|status| status.as_u16()) {
-                // Somebody was faster, or an attempt of our own whose answer was lost.
+                // Either another registry won the race, or our own earlier attempt succeeded and its response
+                // was lost.
                 Some(409 | 412) => {}
                 Some(501) => self.bucket.put(&self.key, text, Condition::Always).await?,
                 _ => return Err(error.into()),
@@ -120,10 +125,10 @@ impl Lease {
             return Ok(());
         }
         self.admit(now.as_ref())?;
-        Err(Problem::Waiting(format!("the registry waits for the bucket to show its lease {}", self.key)))
+        Err(Problem::Waiting(format!("the registry's lease {} is not visible in the bucket yet", self.key)))
     }
 
-    /// Decides whether this registry may write the object that it has seen.
+    /// Checks whether this registry may overwrite the lease object `seen`.
     fn admit(&self, seen: Option<&Document>) -> Result<()> {
         let seen = seen.map(|seen| (holder(seen), seen.age.as_secs()));
         let mut state = self.state();
@@ -131,17 +136,18 @@ impl Lease {
             (State::Ended(reason), _) => Err(Problem::Taken(reason.clone())),
             (_, Some((other, _))) if other.process == self.own.process => Ok(()),
             (State::Held(_), seen) => {
-                let name = seen.map_or("that has ended since".to_owned(), |(other, _)| other.name);
+                let name = seen.map_or("no longer running".to_owned(), |(other, _)| other.name);
                 let reason = format!(
-                    "another registry ({name}) has taken the storage over: this one only serves pulls until it is restarted"
+                    "another registry ({name}) has taken over the storage: this one only serves pulls \
+                     until it is restarted"
                 );
                 *state = State::Ended(reason.clone());
                 Err(Problem::Taken(reason))
             }
             (State::Wanted, Some((other, age))) if other.dir != self.own.dir && age < other.seconds => {
                 Err(Problem::Taken(format!(
-                    "another registry ({}) writes to this storage: stop it, or start this one with --read-only; \
-                     if it has died, its lease ends in {} s",
+                    "another registry ({}) writes to this storage: stop it, or start this one with \
+                     --read-only; if it has crashed, its lease expires in {} s",
                     other.name,
                     other.seconds - age
                 )))
@@ -150,7 +156,7 @@ impl Lease {
         }
     }
 
-    /// Ends all writing, and lets the next registry begin at once.
+    /// Stops further writes and deletes the lease, so that another registry can take over immediately.
     pub async fn release(&self) -> Result<()> {
         let _alone = self.renewing.lock().await;
         let was_valid = self.is_valid();
@@ -164,12 +170,12 @@ impl Lease {
     }
 }
 
-/// An object that is no lease has lapsed.
+/// Parses a lease object. A malformed one is treated as expired.
 fn holder(document: &Document) -> Holder {
     serde_json::from_slice(&document.content).unwrap_or_default()
 }
 
-/// The name in a file, which is made if it is missing.
+/// Reads the ID stored at `path`, generating it if necessary.
 fn identity(path: &Path) -> Result<String> {
     if let Some(known) = std::fs::read_to_string(path).ok().filter(|text| !text.is_empty()) {
         return Ok(known);

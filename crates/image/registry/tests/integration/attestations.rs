@@ -1,4 +1,4 @@
-//! What is stated about an image goes to the registry with it. Needs root, because layers keep their owners.
+//! Tests that attestations are pushed with their image. Requires root to preserve file ownership in layers.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use gantry_model::reference::Reference;
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt;
 
-/// An image with provenance and a list of packages.
+/// Creates an image with provenance and SBOM attestations.
 async fn stated(store: &Arc<Store>, name: &Reference) {
     let id = image(store, vec![busybox_tar(1_000)], name).await;
     let (store, name) = (Arc::clone(store), name.clone());
@@ -63,7 +63,7 @@ async fn a_registry_gets_one_set_of_statements_about_an_image() {
     }
 }
 
-/// A registry that has all blobs, and takes manifests of images only.
+/// Simulates a registry that has every blob and accepts only image manifests.
 async fn strict(request: Request) -> Response {
     let body = to_bytes(request.into_body(), 1 << 20).await.expect("a body");
     let is_about_another =
@@ -83,7 +83,7 @@ async fn an_image_reaches_a_registry_that_refuses_what_is_stated() {
     stated(&store, &name).await;
     let reason = push(&store, &name).await.unstated.expect("a sentence for the user");
     assert!(
-        reason.contains("The image is pushed") && reason.contains("artifacts are not allowed"),
+        reason.contains("The image was pushed") && reason.contains("artifacts are not allowed"),
         "{reason}"
     );
 }

@@ -1,5 +1,5 @@
-//! Connections to registries: TLS with private authorities, insecure registries, client certificates,
-//! proxies, mirrors, and servers that never answer. Needs root, because layers keep their owners.
+//! Tests registry connections: private CAs, insecure registries, client certificates, proxies, mirrors and
+//! unresponsive servers. Requires root to preserve file ownership in layers.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -26,7 +26,7 @@ async fn pull(store: &Arc<Store>, name: &Reference, registries: &Arc<Registries>
     store.pull(name, &options, Arc::new(())).await
 }
 
-/// Pushes a small image there, and pulls it into another store.
+/// Pushes a small image as `name` and pulls it into another store.
 async fn round_trip(name: &Reference, registries: &Arc<Registries>) {
     let (_from, first) = store();
     image(&first, vec![busybox_tar(1000)], name).await;
@@ -35,7 +35,7 @@ async fn round_trip(name: &Reference, registries: &Arc<Registries>) {
     pull(&second, name, registries).await.expect("pull");
 }
 
-/// Why a pull of `app` from this host fails, with all causes.
+/// Returns the error chain of a failed pull of `app` from `host`.
 async fn refusal(host: &str, registries: Registries) -> String {
     let (_dir, store) = store();
     let name = Reference::parse(&format!("{host}/app")).expect("reference");
@@ -57,7 +57,7 @@ async fn a_private_authority_is_trusted_for_its_registry() {
     trusted.put(&host, "ca.crt", &Authority::new().pem);
     let error = refusal(&host, trusted.registries()).await;
     let expected = format!(
-        "connect to {host}: the certificate of {host} can't be trusted: certificate signed by unknown authority"
+        "failed to connect to {host}: failed to verify the certificate of {host}: certificate signed by unknown authority"
     );
     assert!(error.starts_with(&expected) && error.contains("/ca.crt"), "{error}");
 
@@ -111,7 +111,7 @@ async fn insecure_registries_may_have_any_certificate_or_none() {
     round_trip(&encrypted.reference("app:1"), &trusted.shared()).await;
     let plain = Server::start().await;
     round_trip(&plain.reference("app:1"), &trusted.shared()).await;
-    // An administrator who puts an authority there wants TLS.
+    // Configuring a CA for a host disables the fallback to plain HTTP.
     trusted.put(&plain.address.to_string(), "ca.crt", &Authority::new().pem);
     let error = refusal(&plain.address.to_string(), trusted.registries()).await;
     assert!(error.contains("not TLS") && error.contains("--insecure-registry"), "{error}");
@@ -140,8 +140,7 @@ async fn the_registrys_certificate_is_renewed_while_it_serves() {
     round_trip(&server.reference("app:1"), &trusted.shared()).await;
 }
 
-/// Forwards the connections of a listener to a server without TLS, if clients show a certificate of the
-/// authority.
+/// Starts a TLS proxy for `to` that requires client certificates signed by `authority`.
 async fn wants_certificates(authority: &Authority, to: SocketAddr) -> SocketAddr {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem.as_bytes()).expect("PEM")).expect("root");
@@ -192,7 +191,7 @@ async fn this_nodes_certificate_is_shown_to_the_registry_that_it_is_for() {
     round_trip(&name, &trusted.shared()).await;
 }
 
-/// A proxy that leads every tunnel and every request to the same server.
+/// A proxy that forwards every tunnel and request to one server.
 struct Proxy {
     address: SocketAddr,
     heads: Arc<Mutex<Vec<String>>>,
@@ -268,7 +267,7 @@ async fn proxies_see_names_and_their_own_password_but_no_credentials_of_registri
     assert!(!error.contains("pass"), "{error}");
     let gone = Proxies::new("", "http://127.0.0.1:1", "").expect("proxies");
     let error = refusal("registry.test:5000", trusted.registries_with(|http| http.proxies = gone)).await;
-    assert!(error.contains("reach proxy http://127.0.0.1:1") && error.contains("refused"), "{error}");
+    assert!(error.contains("connect to proxy http://127.0.0.1:1") && error.contains("refused"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -333,7 +332,7 @@ async fn mirrors_are_asked_before_docker_hub_and_get_no_credentials() {
     assert!(!watched.seen().contains("authorization"));
 }
 
-/// A server that accepts connections and never answers.
+/// Starts a server that accepts connections and never responds.
 async fn mute() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
     let address = listener.local_addr().expect("address");
@@ -352,11 +351,11 @@ async fn a_server_that_never_answers_is_given_up() {
     let timeouts = Timeouts { connect: short, response: short, upload: short };
     let trusted = CertsDir::new();
     let error = refusal(&host, trusted.registries_with(|http| http.timeouts = timeouts)).await;
-    assert!(error.contains("/v2/app/manifests/latest: no answer within 1 s"), "{error}");
+    assert!(error.contains("/v2/app/manifests/latest: no response within 1s"), "{error}");
     trusted.put(&host, "ca.crt", &Authority::new().pem);
     let timeouts = Timeouts { response: 20 * short, ..timeouts };
     let error = refusal(&host, trusted.registries_with(|http| http.timeouts = timeouts)).await;
-    assert!(error.contains(&format!("TLS handshake with {host}: no answer within 1 s")), "{error}");
+    assert!(error.contains(&format!("TLS handshake with {host} timed out after 1s")), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -367,5 +366,5 @@ async fn a_handshake_that_is_cut_off_is_told() {
     let trusted = CertsDir::new();
     trusted.put(&host, "ca.crt", &Authority::new().pem);
     let error = refusal(&host, trusted.registries()).await;
-    assert!(error.contains(&format!("connect to {host}: TLS handshake with {host}: ")), "{error}");
+    assert!(error.contains(&format!("connect to {host}: TLS handshake with {host} failed: ")), "{error}");
 }

@@ -1,5 +1,5 @@
-//! Credentials: users and tokens at Gantry's registry, token servers, and servers that must not see certain
-//! secrets. Needs root, because layers keep their owners.
+//! Tests basic and token authentication, and that credentials do not leak to other servers. Requires root to
+//! preserve file ownership in layers.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -33,7 +33,7 @@ async fn push(store: &Arc<Store>, name: &Reference, auth: Option<RegistryAuth>) 
     store.push(name, None, auth, &Default::default(), Arc::new(())).await
 }
 
-/// `user` with the password `geheim`, as `htpasswd -B` writes it.
+/// Creates an htpasswd file for `user` with the password `geheim`.
 fn users(dir: &std::path::Path) -> Users {
     let path = dir.join("users");
     let hash = bcrypt::hash_with_salt("geheim", 4, *b"sixteen bytes...").expect("hash");
@@ -56,7 +56,7 @@ fn wrong() -> RegistryAuth {
     RegistryAuth::basic("user", "falsch")
 }
 
-/// A store with an image of this name.
+/// Creates a store that contains the image `name`.
 async fn made(name: &Reference) -> (tempfile::TempDir, Arc<Store>) {
     let (dir, store) = store();
     image(&store, vec![busybox_tar(1000)], name).await;
@@ -92,7 +92,7 @@ async fn users_push_and_pull_and_others_do_not() {
     assert_eq!(challenge.status, 401);
     assert_eq!(challenge.header("www-authenticate"), "Basic realm=\"Gantry registry\"");
     assert_eq!(challenge.code(), "UNAUTHORIZED");
-    // A monitoring system has no credentials.
+    // Health checks send no credentials.
     assert_eq!(server.send("GET", "/", &[], b"").await.status, 200);
     assert_eq!(server.send("GET", "/v2/_catalog", &[], b"").await.status, 401);
 }
@@ -107,7 +107,7 @@ async fn everybody_may_pull_where_that_is_wanted() {
     push(&first, &name, user()).await.expect("push");
     let (_to, second) = store();
     pull(&second, &name, None).await.expect("anonymous pull");
-    // A client that sends credentials wants them checked.
+    // Credentials are verified whenever they are sent.
     let error = pull(&second, &name, Some(wrong())).await;
     assert!(error.is_ok(), "this client shows them only when it is asked");
     let basic = format!("Basic {}", STANDARD.encode("user:falsch"));
@@ -118,10 +118,10 @@ async fn everybody_may_pull_where_that_is_wanted() {
     assert_eq!(server.send("DELETE", "/v2/team/app/manifests/1", &[], b"").await.status, 401);
 }
 
-/// A token server: `user` may do everything, everybody may pull `public/…`.
+/// A token server that grants `user` full access and anonymous clients pull access to `public/…`.
 struct Issuer {
     key: EcdsaKeyPair,
-    /// What it puts into `expires_in`.
+    /// The `expires_in` value, in seconds.
     life: u64,
     asked: Mutex<Vec<String>>,
 }
@@ -248,10 +248,9 @@ async fn tokens_are_got_for_what_is_done_and_an_identity_token_stands_for_the_pa
     pull(&third, &public, None).await.expect("anonymous pull");
 }
 
-/// Tokens that were seen.
 type SeenTokens = Arc<Mutex<HashSet<String>>>;
 
-/// A filter between client and registry: each token is accepted once.
+/// Proxies to the registry, accepting each token only once.
 async fn once_only(State((server, seen)): State<(Arc<Server>, SeenTokens)>, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let body = body.collect().await.expect("body").to_bytes();
@@ -308,7 +307,7 @@ async fn a_token_is_renewed_before_its_end() {
     assert!(issuer.asked().len() >= before + 3, "{:?}", issuer.asked());
 }
 
-/// Answers after the token's half life.
+/// Responds after half of the token's lifetime.
 async fn slowly(State(server): State<Arc<Server>>, request: Request) -> Response {
     let headers: Vec<(&str, &str)> = ["authorization", "accept"]
         .iter()
@@ -320,7 +319,7 @@ async fn slowly(State(server): State<Arc<Server>>, request: Request) -> Response
     forwarded(found)
 }
 
-/// A registry that keeps its blobs elsewhere.
+/// A registry that redirects blob downloads to another host.
 #[derive(Clone)]
 struct RedirectingRegistry {
     server: Arc<Server>,
@@ -344,7 +343,7 @@ async fn redirect(State(here): State<RedirectingRegistry>, request: Request) -> 
     forwarded(here.server.send(request.method().as_str(), path, &headers, &[]).await)
 }
 
-/// A storage that records the headers it receives. It may ask for credentials itself.
+/// A blob server that records request headers and optionally requires credentials.
 #[derive(Clone)]
 struct Storage {
     server: Arc<Server>,
@@ -391,7 +390,7 @@ async fn a_storage_behind_a_redirect_sees_no_credentials_and_gets_none() {
     assert!(issuer.asked().is_empty(), "who is redirected to can't ask for the password");
 }
 
-/// Has users, refuses everybody whom it has to decide about, and says who that was.
+/// An authorizer that denies every request left to it and names the client in the error.
 #[derive(Debug)]
 struct DenyAllAuthorizer;
 

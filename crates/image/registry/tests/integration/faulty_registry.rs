@@ -1,5 +1,5 @@
-//! Registries that lie or break: how the client handles wrong digests, wrong lengths, broken connections and
-//! wrong credentials. Needs root, because layers keep their owners.
+//! Tests the client against misbehaving registries: wrong digests, wrong lengths, broken connections and
+//! rejected credentials. Requires root to preserve file ownership in layers.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -16,18 +16,18 @@ use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
 use serde_json::json;
 
-/// Answers each path with fixed bytes, which a test may change.
+/// A registry that serves a fixed response for each path.
 #[derive(Default)]
 struct FakeRegistry {
     files: HashMap<String, (String, Vec<u8>)>,
-    /// The first answer to this path ends after this many bytes.
+    /// A path whose first response is truncated after the given number of bytes.
     cut: Mutex<Option<(String, usize)>>,
     /// Required from every client: `user:password` in base64.
     basic: Option<&'static str>,
-    /// Tokens are wanted, and this is one.
+    /// The bearer token that clients must present.
     token: Option<&'static str>,
     requests: AtomicUsize,
-    /// This many answers say that there are too many requests, and name the seconds until the next attempt.
+    /// Number of requests to reject with status 429 and `Retry-After`.
     busy: AtomicUsize,
     retry_after: u64,
 }
@@ -100,7 +100,7 @@ struct TestImage {
     layer: String,
 }
 
-/// An honest image of one gzip layer; `bend` may change the documents before they are hashed.
+/// Builds a valid image with one gzip layer. `bend` may modify the documents before they are hashed.
 fn made(bend: impl FnOnce(&mut serde_json::Value, &mut serde_json::Value)) -> TestImage {
     use std::io::Write;
     let tar = busybox_tar(500_000);
@@ -130,7 +130,7 @@ fn reference(address: SocketAddr) -> Reference {
     Reference::parse(&format!("{address}/app")).expect("reference")
 }
 
-/// Pulls, and checks that a refusal left nothing behind.
+/// Asserts that the pull fails and leaves nothing behind, and returns the error.
 async fn refused(made: TestImage) -> String {
     let (_, address) = serve(made.liar).await;
     let (dir, store) = store();
@@ -154,7 +154,7 @@ async fn a_broken_connection_is_resumed() {
     assert_eq!(liar.requests.load(Ordering::SeqCst), 4);
 }
 
-/// Puts an index over the honest image, for these platforms. All entries lead to the same manifest.
+/// Wraps the image in an index whose entries for `platforms` all point to the same manifest.
 fn behind_index(mut made: TestImage, platforms: &[(&str, &str)]) -> TestImage {
     let top = "/v2/app/manifests/latest".to_owned();
     let (media_type, manifest) = made.liar.files.remove(&top).expect("manifest");
@@ -242,7 +242,7 @@ async fn lies_about_documents_are_refused() {
     let text = refused(config).await;
     assert!(text.contains("does not match its digest"), "{text}");
     let text = refused(made(|config, _| config["rootfs"]["diff_ids"] = json!([]))).await;
-    assert!(text.contains("1 layers, but its configuration names 0"), "{text}");
+    assert!(text.contains("1 in the manifest, 0 in the configuration"), "{text}");
     let text = refused(made(|_, manifest| manifest["schemaVersion"] = json!(1))).await;
     assert!(text.contains("schema version 1"), "{text}");
     let text = refused(made(|_, manifest| {
@@ -317,7 +317,7 @@ async fn an_artifact_is_no_image() {
     assert!(error.contains("artifact") && error.contains(chart), "{error}");
 }
 
-/// The image's only layer is unpacked here already, but the offered packed form is something else.
+/// The layer is already unpacked locally, but the registry's blob has different content.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_blob_that_is_not_the_layer_that_is_here_is_refused() {
     let honest = made(|_, _| {});
@@ -337,7 +337,7 @@ async fn a_blob_that_is_not_the_layer_that_is_here_is_refused() {
         let (_, address) = serve(lie.liar).await;
         pull(&store, &reference(address)).await.expect_err("a lie");
         assert!(!store.content().has(&digest), "it is not kept");
-        // The same, but the blob is here for another reason.
+        // The pull must also fail if the blob is already in the content store.
         store.content().put(&blob).expect("put");
         pull(&store, &reference(address)).await.expect_err("a lie");
     }
@@ -382,7 +382,7 @@ async fn a_foreign_layer_is_pulled_from_where_the_manifest_says() {
     let (_dir, store) = store();
     pull(&store, &reference(address)).await.expect("pull");
     assert!(layers.cut.lock().expect("lock").is_none(), "it was cut and resumed");
-    // It is not pushed: other registries get only the address.
+    // The layer is not pushed: other registries receive only its URL.
     let server = support::Server::start().await;
     let name = server.reference("app:1");
     store.tag(&reference(address).familiar(), &name).expect("tag");
@@ -424,5 +424,5 @@ async fn a_registry_that_offers_a_search_is_searched() {
     assert_eq!((found[0].name.as_str(), found[0].star_count, found[0].is_official), ("team/app", 3, false));
     let (_, without) = serve(FakeRegistry::default()).await;
     let error = search(&format!("{without}/app"), 5, None, &registries).await.expect_err("none").to_string();
-    assert!(error.contains("offers no search"), "{error}");
+    assert!(error.contains("does not support search"), "{error}");
 }

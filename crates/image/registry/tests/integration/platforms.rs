@@ -1,5 +1,5 @@
-//! One name leads to images for several platforms: on a node, in a registry, in an archive. Needs root, because layers
-//! keep their owners.
+//! Tests multi-platform images in the store, in registries and in archives. Requires root to preserve file
+//! ownership in layers.
 
 use std::io::Cursor;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ fn foreign() -> Platform {
     Platform::parse("linux/s390x").expect("platform")
 }
 
-/// An image without a name, whose one file names its platform.
+/// Creates an untagged image whose only file contains the platform name.
 fn made(store: &Arc<Store>, platform: &Platform) -> ImageId {
     let mut tar = tar::Builder::new(Vec::new());
     add(&mut tar, "platform", platform.to_string().as_bytes(), 0o644);
@@ -30,7 +30,7 @@ fn made(store: &Arc<Store>, platform: &Platform) -> ImageId {
     store.create(image).expect("image")
 }
 
-/// An image for this host and a foreign one, under one name.
+/// Creates a multi-platform image for the host and one other platform.
 async fn both(store: &Arc<Store>, name: &Reference) -> (ImageId, ImageId) {
     let (store, name) = (Arc::clone(store), name.clone());
     let both = move || {
@@ -86,7 +86,7 @@ async fn a_name_does_not_get_the_platforms_of_another_one() {
     let (own, other) = both(&store, &old).await;
     let arm = Platform::parse("linux/arm64").expect("platform");
     let (work, second, machine) = (Arc::clone(&store), new.clone(), arm.clone());
-    // The next build has the same image for this host, but another neighbour.
+    // The next build has the same image for the host but a different one for the other platform.
     let unite = move || {
         let neighbour = made(&work, &machine);
         work.unite(&[own, neighbour], &[second]).expect("one image");
@@ -103,7 +103,7 @@ async fn a_name_does_not_get_the_platforms_of_another_one() {
             true => vec![ContainerUse { id: ContainerId::from_random([1; 32]), running: false }],
             false => Vec::new(),
         };
-        // An image stays whole while a container uses one of its platforms.
+        // All platforms of an image are kept while a container uses one of them.
         let all = PruneOptions { dangling_only: false, until: None, filter: &|_| true };
         store.prune(all, &used).expect("prune");
         let left: Vec<ImageId> = store.list().iter().map(|image| image.id).collect();

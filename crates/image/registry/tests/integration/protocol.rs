@@ -1,4 +1,4 @@
-//! The distribution specification, request by request, on both storages.
+//! Tests each distribution API endpoint against both storage backends.
 
 use crate::support::{Server, StorageKind, test_both_storages};
 use gantry_images::oci::{OCI_INDEX, OCI_MANIFEST};
@@ -18,7 +18,7 @@ test_both_storages!(
     of_replaced_images_the_newest_stay_and_empty_names_go,
 );
 
-/// A manifest over one configuration and one layer.
+/// Builds a manifest with a config and one layer.
 fn manifest(config: &Digest, layer: &Digest, extra: serde_json::Value) -> Vec<u8> {
     let mut document = json!({
         "schemaVersion": 2, "mediaType": OCI_MANIFEST,
@@ -274,13 +274,13 @@ async fn of_replaced_images_the_newest_stay_and_empty_names_go(on: StorageKind) 
         assert_eq!(server.send("PUT", "/v2/team/app/manifests/1", &headers, &text).await.status, 201);
         digests.push(Digest::from_content(&text));
     }
-    // What is about an image goes with it.
+    // Referrers are removed with their subject.
     let about = json!({"subject": {"mediaType": OCI_MANIFEST, "digest": digests[0], "size": 1}});
     let signature = manifest(&config, &config, about);
     let path = format!("/v2/team/app/manifests/{}", Digest::from_content(&signature));
     let put = server.send("PUT", &path, &[("Content-Type", OCI_MANIFEST)], &signature).await;
     assert_eq!(put.status, 201);
-    // A push under way keeps its blob, whatever the blob is.
+    // An in-progress push protects its blob.
     server.put_blob("other", b"pending").await;
     let done = collect().await;
     assert_eq!((done.manifests, done.blobs, done.spared, done.repositories), (2, 3, 1, 0), "{done:?}");

@@ -1,5 +1,5 @@
-//! Push and pull between two stores through our own registry on loopback. Needs root, because layers keep
-//! their owners.
+//! Tests push and pull between two stores through a local registry. Requires root to preserve file ownership
+//! in layers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -99,7 +99,7 @@ async fn a_pull_that_is_dropped_leaves_nothing_half_done() {
         let (to, name) = (Arc::clone(&to), name.clone());
         tokio::spawn(async move { to.pull(&name, &PullOptions::default(), Arc::new(events)).await.map(drop) })
     };
-    // Wait until bytes flow, then give it up.
+    // Cancel once the transfer has started.
     while let Some(event) = seen.recv().await {
         if matches!(event, Progress::Layer { current, .. } if current > 0) {
             break;
@@ -213,12 +213,12 @@ async fn collection_goes_on_beside_pushes_and_takes_only_what_is_unused() {
     }
 }
 
-/// How long unused content is spared: longer than a push takes.
+/// Grace period for unused content; longer than a push takes.
 const GC_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// How many blobs must be collected during the test.
 const MIN_COLLECTED_BLOBS: u64 = 50;
 
-/// All images share the lower layer.
+/// Pushes, pulls and deletes an image. All images share their base layer.
 async fn push_pull_delete(server: &Server, repository: &str, round: usize, upper: usize) {
     let name = server.reference(&format!("{repository}:{round}"));
     let (_a, from) = store();
@@ -251,7 +251,7 @@ async fn pushes_pulls_deletions_and_collections_at_once_lose_nothing() {
                 && std::time::Instant::now() < deadline
             {
                 round += 1;
-                // The upper layer comes back after a while.
+                // The top layer repeats every seven rounds.
                 push_pull_delete(&server, &format!("app{task}"), round, 2000 + task * 100 + round % 7).await;
             }
         });

@@ -1,4 +1,4 @@
-//! The registry on S3 with the faults of S3, as a cache, and with replicas.
+//! Tests the registry with S3 storage (including fault injection), as a cache and with replicas.
 
 mod cache;
 mod faults;
@@ -17,11 +17,11 @@ use gantry_registry::problem::Problem;
 use gantry_registry::{GcReport, Options, RegistryConfig, Retention};
 use serde_json::json;
 
-/// The size of the parts of uploads.
+/// Multipart upload part size in bytes.
 const PART_SIZE: usize = 5 << 20;
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// A registry on a new bucket, with these parameters in its address. Blobs pass through it.
+/// Starts a registry without redirects on a new bucket, adding `parameters` to the bucket URL.
 async fn on_bucket(parameters: &str) -> (Server, Arc<TestBucket>) {
     let bucket = Arc::new(TestBucket::new().await);
     (Server::open(at(&bucket, parameters)).await.expect("a registry"), bucket)
@@ -32,7 +32,7 @@ fn at(bucket: &TestBucket, parameters: &str) -> RegistryConfig {
     RegistryConfig { options, bucket: Some(bucket.address(parameters)), ..RegistryConfig::default() }
 }
 
-/// A manifest over a layer.
+/// Builds a single-layer manifest.
 fn manifest(layer: &[u8]) -> Vec<u8> {
     let blob = |kind: &str, content: &[u8]| json!({"mediaType": format!("application/vnd.oci.image.{kind}"), "digest": Digest::from_content(content), "size": content.len()});
     let (config, layer) = (blob("config.v1+json", b"{}"), blob("layer.v1.tar", layer));
@@ -65,7 +65,7 @@ impl Server {
         assert_eq!(self.send("DELETE", &format!("/v2/{path}"), &[], b"").await.status, 202);
     }
 
-    /// Fails unless the tag or digest leads to the whole image of this layer.
+    /// Asserts that `selector` resolves to a complete image with `layer`.
     async fn pull(&self, name: &str, selector: &str, layer: &[u8]) {
         let found = self.get(&format!("{name}/manifests/{selector}")).await;
         assert!(found.body == manifest(layer), "{name}:{selector}: {}", String::from_utf8_lossy(&found.body));
@@ -75,12 +75,12 @@ impl Server {
         }
     }
 
-    /// The address of a new upload.
+    /// Starts an upload and returns its URL.
     async fn begin(&self, name: &str) -> String {
         self.send("POST", &format!("/v2/{name}/blobs/uploads/"), &[], b"").await.header("Location").to_owned()
     }
 
-    /// Collects all that has no tag.
+    /// Garbage-collects all untagged content.
     async fn collect(&self, grace: Duration) -> Result<GcReport, Problem> {
         let registry = Arc::clone(&self.registry);
         let collect = move || registry.collect_by(grace, Some(Retention::default()));

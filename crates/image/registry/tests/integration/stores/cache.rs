@@ -1,4 +1,4 @@
-//! A registry as a cache of another one.
+//! Tests the pull-through cache.
 
 use gantry_registry::{Access, AuthMethod, Remote, RemoteConfig, Role, ServeOptions, Users};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -17,7 +17,7 @@ fn cache_role(proxy: &Proxy, keep: Duration) -> Role {
     Role::Cache { upstream: Remote::parse(&proxy.address.to_string()).expect("a remote"), keep }
 }
 
-/// An upstream, a proxy before it, and a cache.
+/// Starts an upstream, a proxy in front of it, and a cache.
 async fn three(on: StorageKind, keep: Duration) -> (Server, Proxy, Server) {
     let upstream = Server::start().await;
     let proxy = Proxy::before(upstream.address).await;
@@ -41,7 +41,7 @@ async fn what_was_pulled_is_served_when_the_upstream_is_gone(on: StorageKind) {
     let all = json!(["1", "never-pulled"]);
     until("all tags are listed", async || cache.get("team/a/tags/list").await.json()["tags"] == all).await;
     assert_eq!(cache.get("team/a/manifests/none").await.code(), "MANIFEST_UNKNOWN");
-    // A blob is had only in the repositories in which the upstream has it.
+    // A blob is served only from repositories that contain it upstream.
     assert_eq!(
         cache.get(&format!("b/blobs/{}", Digest::from_content(b"first"))).await.code(),
         "BLOB_UNKNOWN"
@@ -54,7 +54,7 @@ async fn what_was_pulled_is_served_when_the_upstream_is_gone(on: StorageKind) {
     cache.pull("team/a", &first.to_string(), b"first").await;
     assert_eq!(cache.get("team/a/tags/list").await.json()["tags"], json!(["1"]));
     let missing = cache.get("team/a/manifests/never-pulled").await;
-    let waits = format!("the registry waits for the upstream registry {}", proxy.address);
+    let waits = format!("the upstream registry {} is unavailable", proxy.address);
     assert!(missing.status == 503 && missing.message().starts_with(&waits), "{}", missing.message());
 
     proxy.heal();
@@ -87,7 +87,7 @@ async fn clients_share_one_download_and_read_while_it_runs(on: StorageKind) {
         client.read_exact(&mut answer).await.expect("the first half");
         clients.push((client, answer));
     }
-    // The client for whom the download began leaves.
+    // The client that triggered the download disconnects.
     clients.remove(0);
     let part = cache.send("GET", &format!("/v2/a/blobs/{digest}"), &[("Range", "bytes=5-9")], b"").await;
     assert_eq!(part.body, blob[5..10]);

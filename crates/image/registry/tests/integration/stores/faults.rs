@@ -1,4 +1,5 @@
-//! An S3 that answers 503, is slow, loses parts and answers, or lists late. Nothing acknowledged is lost.
+//! Tests that no acknowledged write is lost when S3 returns 503, is slow, drops parts or responses, or serves
+//! stale listings.
 
 use std::collections::HashSet;
 
@@ -14,7 +15,7 @@ async fn single_failures_of_each_request_are_not_noticed() {
     for fault in faults {
         let (server, bucket) = on_bucket("").await;
         let mut failed = HashSet::new();
-        // The signature changes with the time, and the parameters of the operation follow the expiry.
+        // Identify the operation without the time-dependent signature parameters.
         bucket.proxy.set(move |line| {
             let operation: String =
                 line.split(['?', '&']).filter(|part| !part.starts_with("X-Amz")).collect();
@@ -45,11 +46,11 @@ async fn an_outage_is_told_and_an_upload_goes_on_after_it() {
         let message = answer.message();
         assert_eq!((answer.status, answer.code().as_str()), (503, "UNAVAILABLE"), "{path}");
         assert!(
-            message.starts_with("the registry waits for its bucket: ") && message.contains("s3://tests/"),
+            message.starts_with("the registry's bucket is unavailable: ") && message.contains("s3://tests/"),
             "{message}"
         );
         assert!(
-            message.ends_with("(2 attempts): the server answered 503 Service Unavailable: SlowDown"),
+            message.ends_with("(2 attempts): the server returned 503 Service Unavailable: SlowDown"),
             "{message}"
         );
     }
@@ -88,7 +89,7 @@ async fn a_bucket_that_does_not_answer_is_named() {
     let hasty = RegistryConfig { role: gantry_registry::Role::ReadOnly, ..at(&bucket, "timeout=100ms") };
     let answer = Server::open(hasty).await.expect("a registry").get("a/manifests/1").await;
     assert!(
-        answer.status == 503 && answer.message().ends_with("no answer within 100ms"),
+        answer.status == 503 && answer.message().ends_with("no response within 100ms"),
         "{}",
         answer.message()
     );
@@ -106,7 +107,7 @@ async fn a_slow_collection_stops_neither_pushes_nor_pulls() {
     let (collector, pusher) = (Arc::clone(&server), Arc::clone(&server));
     let collecting = tokio::spawn(async move { collector.collect(Duration::ZERO).await });
     until("the removal has begun", async || bucket.proxy.count(&removal) == 1).await;
-    // Only who pushes this very blob waits.
+    // Only a push of the same blob has to wait.
     let again = tokio::spawn(async move { pusher.put_blob("b", b"garbage").await });
     server.push("a", "2", b"new").await;
     server.pull("a", "1", b"kept").await;
@@ -126,7 +127,7 @@ async fn a_removal_without_an_answer_cannot_take_a_later_push_along() {
     assert_eq!(server.collect(Duration::ZERO).await.expect("collect").blobs, 1);
     let again = server.send("POST", &format!("/v2/a/blobs/uploads/?digest={digest}"), &[], b"garbage").await;
     assert!(
-        again.status == 503 && again.message().contains("until that request has expired"),
+        again.status == 503 && again.message().contains("after that request has expired"),
         "{}",
         again.message()
     );
@@ -141,7 +142,7 @@ async fn a_lost_part_is_never_acknowledged_as_a_blob() {
         let list = String::from_utf8(list).expect("text");
         format!("{}</CompleteMultipartUpload>", &list[..list.rfind("<Part>").expect("a part")]).into_bytes()
     };
-    // The server notices the loss, or it joins the parts that it has.
+    // The server either detects the missing part or completes the upload without it.
     for (words, fault) in
         [(["PUT", "partNumber=1"], Fault::Swallow), (["POST", "uploadId"], Fault::Tamper(without_last))]
     {
@@ -180,20 +181,20 @@ const EMPTY_LISTING: &[u8] = b"<ListBucketResult><IsTruncated>false</IsTruncated
 async fn late_lists_hide_nothing_from_clients_or_from_the_collector() {
     let (server, bucket) = on_bucket("").await;
     let late = || Fault::Rewrite(Box::new(|_| EMPTY_LISTING.to_vec()));
-    // The blobs are listed, but not what refers to them.
+    // Listings show the blobs but not the records that reference them.
     bucket.proxy.at(&["list-type", "/repositories/"], late);
     server.push("team/a", "1", b"layer").await;
     assert_eq!(server.get("team/a/tags/list").await.json()["tags"], json!(["1"]));
     assert_eq!(server.get("_catalog").await.json()["repositories"], json!(["team/a"]));
     assert_eq!(server.collect(Duration::ZERO).await.expect("collect"), GcReport::default());
 
-    // The next process knows only what the lists say. They stand still, at a time when only the blobs were there.
+    // After a restart, the registry relies on listings alone, and they still show only the blobs.
     let server = server.restart(at(&bucket, "")).await;
     bucket.proxy.set(move |line| {
         if line.contains("list-type") && !line.contains("/blobs/") { late() } else { Fault::None }
     });
     let refusal = server.collect(Duration::ZERO).await.expect_err("it waits").to_string();
-    assert!(refusal.starts_with("the lists of the bucket are late"), "{refusal}");
+    assert!(refusal.starts_with("bucket listings are stale"), "{refusal}");
     server.pull("team/a", "1", b"layer").await;
     bucket.proxy.heal();
     assert_eq!(server.collect(Duration::ZERO).await.expect("collect"), GcReport::default());

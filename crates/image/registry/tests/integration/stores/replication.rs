@@ -1,4 +1,4 @@
-//! Registries that copy to each other.
+//! Tests replication between registries.
 
 use gantry_images::oci::OCI_INDEX;
 use gantry_registry::{Remote, Role};
@@ -54,7 +54,7 @@ async fn a_replica_gets_what_was_there_and_each_change(on: StorageKind) {
     replica.pull("copies/b", &child.to_string(), b"child").await;
     assert_eq!(replica.get(&format!("copies/team/a/manifests/{pinned}")).await.status, 404);
 
-    // The replica has lost everything, and an index brings what it refers to.
+    // The replica has lost its content, so replicating an index must also send the children.
     let replica_path = |digest: Digest| format!("copies/b/manifests/{digest}");
     replica.delete(&replica_path(Digest::from_content(index.as_bytes()))).await;
     replica.delete(&replica_path(child)).await;
@@ -125,7 +125,7 @@ async fn two_registries_copy_to_each_other_without_an_echo() {
     two.has_sent_all().await;
     let one = one.with_role(to(two.address)).await;
     before_one.lead_to(one.address);
-    // An echo would wait here, and later move the tag back.
+    // A change echoed back would queue here and later revert the tag.
     before_one.set(|_| Fault::Drop);
     two.has_sent_all().await;
     one.push("a", "one", b"one").await;

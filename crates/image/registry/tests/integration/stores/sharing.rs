@@ -1,4 +1,4 @@
-//! Several registries on one bucket: one writes, and any number read.
+//! Tests one writer and multiple readers sharing a bucket.
 
 use gantry_registry::Role;
 use gantry_s3::Condition;
@@ -44,7 +44,7 @@ async fn a_registry_whose_lease_has_lapsed_is_replaced_and_only_reads() {
             .expect("JSON");
     lease["seconds"] = json!(0);
     let mut second = None;
-    // The first may renew its lease just now.
+    // Retry, because the first registry may renew its lease concurrently.
     until("a successor starts", async || {
         bucket.direct.put(&key, lease.to_string().into(), Condition::Always).await.expect("put");
         second = Server::open(at(&bucket, "")).await.ok();
@@ -54,7 +54,7 @@ async fn a_registry_whose_lease_has_lapsed_is_replaced_and_only_reads() {
     let second = second.expect("a successor");
     let pending = second.put_blob("a", b"pending").await;
     let refusal = first.collect(Duration::ZERO).await.expect_err("deposed").to_string();
-    assert!(refusal.contains("has taken the storage over"), "{refusal}");
+    assert!(refusal.contains("has taken over the storage"), "{refusal}");
     assert_eq!(first.send("POST", "/v2/a/blobs/uploads/", &[], b"").await.status, 503);
     first.pull("a", "1", b"layer").await;
     first.end().await;

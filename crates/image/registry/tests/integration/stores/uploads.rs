@@ -1,4 +1,4 @@
-//! Large blobs on their ways into a bucket and out of it.
+//! Tests uploading and downloading large blobs with S3 storage.
 
 use tokio::io::AsyncWriteExt;
 
@@ -9,7 +9,7 @@ use crate::support::proxy::Fault;
 #[tokio::test]
 async fn chunks_of_any_size_become_parts_and_an_upload_goes_on_where_it_broke() {
     let (server, bucket) = on_bucket("").await;
-    // More than four parts are copied in parts, too.
+    // A blob larger than four parts also uses a multipart copy.
     let blob = noise(4 * PART_SIZE + 17);
     let (digest, location) = (Digest::from_content(&blob), server.begin("a").await);
     assert_eq!(server.send("PATCH", &location, &[], &blob[..3]).await.status, 202);
@@ -47,7 +47,7 @@ async fn a_digest_that_is_told_first_saves_the_copy_and_is_not_believed() {
     let other = vec![7; PART_SIZE + 1];
     let lie = server.send("POST", &format!("/v2/b/blobs/uploads/?digest={digest}"), &[], &other).await;
     assert_eq!(lie.code(), "DIGEST_INVALID");
-    // The parts go to the key of the first digest, and then the client names their true one.
+    // The parts target the key of the announced digest; the client then commits with the real digest.
     let location = server.begin("b").await;
     let mut client = tokio::net::TcpStream::connect(server.address).await.expect("connect");
     let head = format!(
@@ -95,7 +95,7 @@ async fn a_collection_removes_abandoned_uploads_and_no_others() {
     for location in [&given_up, &living] {
         assert_eq!(server.send("PATCH", location, &[], &blob).await.status, 202);
     }
-    // This is what a registry leaves that dies: parts, and a whole upload that is not copied yet.
+    // Simulate the leftovers of a crash: uploaded parts and a staged upload that was never copied.
     bucket.proxy.at(&["DELETE", "uploadId"], || Fault::Drop);
     assert_eq!(server.send("DELETE", &given_up, &[], b"").await.status, 204);
     until("the abort is lost", async || bucket.proxy.count(&["DELETE", "uploadId"]) == 1).await;

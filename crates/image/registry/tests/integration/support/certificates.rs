@@ -1,4 +1,4 @@
-//! A private authority, certificates by it, and a folder of certificates as administrators make it.
+//! Test helpers for a private CA, its certificates and a `certs.d` directory.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use gantry_registry::Tls;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tempfile::TempDir;
 
-/// An authority with a folder for its files.
+/// A certificate authority with a temporary directory for its files.
 pub struct Authority {
     pub dir: TempDir,
     pub pem: String,
@@ -25,7 +25,7 @@ impl Authority {
         Authority { dir: super::scratch(), pem, issuer: Issuer::new(params, key) }
     }
 
-    /// Files with a certificate for these names and its key.
+    /// Issues a certificate for `names` and returns the certificate and key paths.
     pub fn certificate(&self, names: &[&str]) -> (PathBuf, PathBuf) {
         self.certificate_of(CertificateParams::new(texts(names)).expect("parameters"))
     }
@@ -45,7 +45,7 @@ impl Authority {
         (certificate, key)
     }
 
-    /// What `openssl req -x509` makes: an authority that is the server's certificate as well.
+    /// Creates a self-signed CA certificate for use as a server certificate, like `openssl req -x509`.
     pub fn its_own_authority(&self, names: &[&str]) -> (PathBuf, PathBuf) {
         let mut params = CertificateParams::new(texts(names)).expect("parameters");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -64,7 +64,7 @@ fn texts(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-/// A folder like /etc/docker/certs.d, and registries that use it.
+/// A temporary equivalent of `/etc/docker/certs.d`.
 pub struct CertsDir {
     pub dir: TempDir,
 }
@@ -88,7 +88,7 @@ impl CertsDir {
         self.registries_with(|_| {})
     }
 
-    /// The same, with a change to the HTTP configuration.
+    /// Returns registry settings that use this directory, with `change` applied to the HTTP configuration.
     pub fn registries_with(&self, change: impl FnOnce(&mut gantry_http_client::Config)) -> Registries {
         let mut registries = Registries::default();
         registries.http.cert_dirs = vec![self.dir.path().to_owned()];

@@ -1,4 +1,4 @@
-//! A registry on loopback, stores in temporary folders, and images made of busybox.
+//! Test helpers: a loopback registry, temporary stores and BusyBox-based images.
 
 pub mod certificates;
 pub mod proxy;
@@ -19,14 +19,14 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// The storage of a test.
+/// The storage backend to test.
 #[derive(Clone, Copy, Debug)]
 pub enum StorageKind {
     Dir,
     Bucket,
 }
 
-/// Makes two tests of each function that takes an [`StorageKind`].
+/// Generates one test per storage backend for each function that takes a [`StorageKind`].
 macro_rules! test_both_storages {
     ($($name:ident),* $(,)?) => {
         mod dir {
@@ -64,7 +64,7 @@ impl Server {
             .expect("registry")
     }
 
-    /// A registry on a storage of its own. Blobs pass through it.
+    /// Starts a registry on fresh storage, with blob redirects disabled.
     pub async fn on(on: StorageKind, mut setup: RegistryConfig) -> Server {
         let bucket = match on {
             StorageKind::Dir => None,
@@ -90,14 +90,14 @@ impl Server {
         Ok(Server { registry, address, setup, stop: stop.drop_guard(), task, _dir: dir, bucket: None })
     }
 
-    /// Stops it, and waits for its end.
+    /// Stops the registry and waits for it to exit.
     pub async fn end(self) -> (TempDir, Option<s3::TestBucket>) {
         drop(self.stop);
         self.task.await.expect("task").expect("served");
         (self._dir, self.bucket)
     }
 
-    /// Another registry in the same folder, at another address.
+    /// Restarts the registry in the same directory on a new port.
     pub async fn restart(self, setup: RegistryConfig) -> Server {
         self.restart_behind(setup, ServeOptions::default()).await
     }
@@ -111,14 +111,14 @@ impl Server {
         self._dir.path()
     }
 
-    /// How many blobs are being uploaded to the registry.
+    /// Returns the number of in-progress uploads.
     pub fn unfinished(&self) -> usize {
         self.registry
             .open_uploads()
             .max(std::fs::read_dir(self._dir.path().join("tmp")).expect("tmp").count())
     }
 
-    /// How many blobs its storage has.
+    /// Returns the number of blobs in the storage backend.
     pub async fn blobs_stored(&self) -> usize {
         match &self.bucket {
             Some(bucket) => bucket.names("blobs/sha256").await.len(),
@@ -126,7 +126,7 @@ impl Server {
         }
     }
 
-    /// How many blobs the registry keeps.
+    /// Returns the number of blobs in the registry's directory.
     pub fn blobs_on_disk(&self) -> usize {
         std::fs::read_dir(self._dir.path().join("blobs/sha256")).expect("blobs").count()
     }
@@ -149,7 +149,7 @@ pub fn store() -> (TempDir, Arc<Store>) {
     (dir, store)
 }
 
-/// A tar with busybox, a link to it, and `filler` bytes that do not compress.
+/// Builds a tar with BusyBox, a link to it and `filler` incompressible bytes.
 pub fn busybox_tar(filler: usize) -> Vec<u8> {
     let mut builder = tar::Builder::new(Vec::new());
     let busybox = std::fs::read("/bin/busybox").expect("busybox-static is installed");
@@ -171,7 +171,7 @@ pub fn add(builder: &mut tar::Builder<Vec<u8>>, path: &str, content: &[u8], mode
     builder.append_data(&mut header, path, content).expect("entry");
 }
 
-/// Bytes that look random and are the same every time.
+/// Returns `count` deterministic pseudorandom bytes.
 pub fn noise(count: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_7f4a_7c15u64;
     let mut bytes = Vec::with_capacity(count + 8);
@@ -185,7 +185,7 @@ pub fn noise(count: usize) -> Vec<u8> {
     bytes
 }
 
-/// Makes an image of the tars, lowest first, and names it.
+/// Creates the image `name` from layer tars, base layer first.
 pub async fn image(store: &Arc<Store>, tars: Vec<Vec<u8>>, name: &Reference) -> ImageId {
     let (store, name) = (Arc::clone(store), name.clone());
     tokio::task::spawn_blocking(move || {
@@ -215,7 +215,7 @@ pub async fn pull(
     store.pull(name, &PullOptions::default(), Arc::new(())).await
 }
 
-/// A file of an image as overlayfs would show it.
+/// Reads a file from the topmost image layer that contains it.
 pub fn read_in(store: &Store, image: &ImageId, path: &str) -> Vec<u8> {
     let image = store.image(image).expect("image");
     let found = image.layer_dirs.iter().map(|dir| dir.join(path)).find(|path| path.exists());
@@ -227,7 +227,7 @@ pub fn read_in(store: &Store, image: &ImageId, path: &str) -> Vec<u8> {
     content
 }
 
-/// An answer, read whole.
+/// A fully buffered HTTP response.
 pub struct TestResponse {
     pub status: u16,
     pub headers: http::HeaderMap,
@@ -239,13 +239,13 @@ impl TestResponse {
         self.headers.get(name).map_or("", |value| value.to_str().expect("ASCII"))
     }
 
-    /// The first error code in the body.
+    /// Returns the first error code in the body.
     pub fn code(&self) -> String {
         let document: serde_json::Value = serde_json::from_slice(&self.body).unwrap_or_default();
         document["errors"][0]["code"].as_str().unwrap_or_default().to_owned()
     }
 
-    /// The first error message in the body.
+    /// Returns the first error message in the body.
     pub fn message(&self) -> String {
         let document: serde_json::Value = serde_json::from_slice(&self.body).unwrap_or_default();
         document["errors"][0]["message"].as_str().unwrap_or_default().to_owned()
@@ -256,7 +256,7 @@ impl TestResponse {
     }
 }
 
-/// One plain HTTP request on a connection of its own.
+/// Sends a plain HTTP request on a new connection.
 pub async fn send(
     address: SocketAddr,
     method: &str,

@@ -1,4 +1,4 @@
-//! A proxy that stands before an S3 server or a registry, and makes faults by a rule.
+//! A fault-injecting proxy for an S3 server or a registry.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,26 +14,26 @@ use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// What happens to a request.
+/// The fault to inject into a request.
 pub enum Fault {
     None,
-    /// The proxy answers with this status and this code of S3.
+    /// Responds with this HTTP status and S3 error code.
     Refuse(u16, &'static str),
-    /// The connection ends before the server hears of the request.
+    /// Closes the connection without forwarding the request.
     Drop,
-    /// It ends after the server has answered.
+    /// Forwards the request, then closes the connection instead of responding.
     DropAnswer,
-    /// The request waits for the token, and is then made even if its client has left.
+    /// Delays the request until the token is canceled, then forwards it even if the client has disconnected.
     Hold(CancellationToken),
-    /// The proxy acknowledges it, and the server never hears of it.
+    /// Acknowledges the request without forwarding it.
     Swallow,
-    /// The connection ends after so many bytes of the answer's body.
+    /// Closes the connection after this many bytes of the response body.
     Cut(usize),
-    /// The answer's body stands still after so many bytes, until the token is cancelled.
+    /// Stalls the response body after this many bytes until the token is canceled.
     Pause(usize, CancellationToken),
-    /// The answer's body is changed.
+    /// Modifies the response body.
     Rewrite(Box<dyn FnOnce(Vec<u8>) -> Vec<u8> + Send>),
-    /// The request's body is changed.
+    /// Modifies the request body.
     Tamper(fn(Vec<u8>) -> Vec<u8>),
 }
 
@@ -74,12 +74,12 @@ impl Proxy {
         Proxy { address, state, _stop: stop.drop_guard() }
     }
 
-    /// From now on this rule decides. It gets `METHOD PATH?QUERY`, decoded.
+    /// Sets the rule that selects each request's fault from its decoded `METHOD PATH?QUERY`.
     pub fn set(&self, rule: impl FnMut(&str) -> Fault + Send + 'static) {
         self.state.lock().expect("lock").rule = Box::new(rule);
     }
 
-    /// Makes a fault for each request that has all these words.
+    /// Injects a fault into every request whose request line contains all of `words`.
     pub fn at(&self, words: &[&str], mut fault: impl FnMut() -> Fault + Send + 'static) {
         let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
         self.set(
@@ -87,7 +87,7 @@ impl Proxy {
         );
     }
 
-    /// The same for the first of them.
+    /// Injects a fault into the first request whose request line contains all of `words`.
     pub fn once(&self, words: &[&str], fault: Fault) {
         let mut fault = Some(fault);
         self.at(words, move || fault.take().unwrap_or(Fault::None));
@@ -101,7 +101,7 @@ impl Proxy {
         self.state.lock().expect("lock").target = target;
     }
 
-    /// How many requests so far had all these words.
+    /// Counts the requests whose request line contained all of `words`.
     pub fn count(&self, words: &[&str]) -> usize {
         let state = self.state.lock().expect("lock");
         state.seen.iter().filter(|line| words.iter().all(|word| line.contains(word))).count()
@@ -147,10 +147,10 @@ async fn pass(state: Arc<Mutex<State>>, request: Request<Incoming>) -> io::Resul
     head.headers.remove("Connection");
     let body = match fault {
         Fault::DropAnswer => return Err(io::ErrorKind::ConnectionReset.into()),
-        // A body that is shorter than its head says ends the connection.
+        // A body shorter than its `Content-Length` closes the connection.
         Fault::Cut(count) => {
             let first = stream::iter([body.split_to(count.min(body.len()))]);
-            // hyper sends what it has buffered when the body pauses, and drops it at such an end.
+            // Yield so that hyper flushes its buffer, which it would otherwise discard on close.
             let pause = stream::once(tokio::task::yield_now()).map(|()| Bytes::new());
             Body::from_stream(first.chain(pause).map(io::Result::Ok))
         }

@@ -1,6 +1,7 @@
-//! A bucket for one test, at a real S3 server behind a proxy with faults.
+//! Per-test S3 storage behind a fault-injecting proxy.
 //!
-//! The server is moto. `GANTRY_TEST_S3=ADDRESS:PORT` names another one, which has the bucket `tests` and the credentials below.
+//! The server is moto by default. Set `GANTRY_TEST_S3=ADDRESS:PORT` to use another server that has the bucket
+//! `tests` and accepts the credentials below.
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
@@ -17,11 +18,11 @@ use super::proxy::Proxy;
 const CREDENTIALS: &str = "[default]\naws_access_key_id = gantry\naws_secret_access_key = streng-geheim\n";
 const SUPPORT_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/support");
 
-/// The folder with moto, which is downloaded once.
+/// Returns moto's installation directory, downloading it on first use.
 fn packages() -> PathBuf {
     let name = format!("moto-{}", Digest::from_content(include_bytes!("moto.txt")).short());
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-    // Each test has its own process, and one download is enough.
+    // Tests run in separate processes, so use a file lock to download only once.
     let lock = std::fs::File::create(dir.with_extension("lock")).expect("create the lock file");
     lock.lock().expect("lock the download");
     if !dir.exists() {
@@ -45,7 +46,7 @@ fn packages() -> PathBuf {
     dir
 }
 
-/// The server of this process. It ends when the process does, which closes its input.
+/// Returns the address of this process's S3 server, which exits when its stdin closes.
 fn server() -> SocketAddr {
     static SERVER: OnceLock<(SocketAddr, Child)> = OnceLock::new();
     if let Ok(other) = std::env::var("GANTRY_TEST_S3") {
@@ -62,13 +63,13 @@ fn server() -> SocketAddr {
     SERVER.get_or_init(start).0
 }
 
-/// A prefix of its own in the bucket `tests`.
+/// A unique prefix in the bucket `tests`.
 pub struct TestBucket {
-    /// What registries reach the bucket through.
+    /// The proxy through which registries reach the bucket.
     pub proxy: Proxy,
-    /// With a slash at its end.
+    /// Key prefix, with a trailing slash.
     pub prefix: String,
-    /// The bucket without faults.
+    /// A client that bypasses fault injection.
     pub direct: Bucket,
     _straight: Proxy,
     dir: TempDir,
@@ -81,26 +82,26 @@ impl TestBucket {
             assert_eq!(super::send(server, "PUT", "/tests", &[], b"").await.status, 200);
         }
         std::fs::write(dir.path().join("credentials"), CREDENTIALS).expect("write");
-        // A signature must cover such a name, too.
+        // Use special characters to exercise request signing.
         let prefix = format!("a b+ü/{}/", dir.path().file_name().expect("a name").display());
         let (proxy, straight) = (Proxy::before(server).await, Proxy::before(server).await);
         let direct = Bucket::open(&address(&straight, "", dir.path(), "")).expect("a bucket");
         TestBucket { proxy, prefix, direct, _straight: straight, dir }
     }
 
-    /// The address through the proxy, with the smallest parts and these parameters.
+    /// Returns the proxied S3 URL with the minimum part size and the given `parameters`.
     pub fn address(&self, parameters: &str) -> Address {
         address(&self.proxy, &self.prefix, self.dir.path(), parameters)
     }
 
-    /// The names of the objects in a folder.
+    /// Lists the object names in `dir`.
     pub async fn names(&self, dir: &str) -> Vec<String> {
         let prefix = format!("{}{dir}/", self.prefix);
         let objects = self.direct.list(&prefix).await.expect("list").objects;
         objects.into_iter().map(|object| object.key[prefix.len()..].to_owned()).collect()
     }
 
-    /// How many multipart uploads are open.
+    /// Returns the number of open multipart uploads.
     pub async fn unfinished(&self) -> usize {
         self.direct.unfinished(&self.prefix).await.expect("list uploads").len()
     }
