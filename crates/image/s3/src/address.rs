@@ -1,4 +1,4 @@
-//! An address names a place in a bucket, and may say how to reach it: `s3://BUCKET/KEY?endpoint=URL&region=NAME`.
+//! S3 URLs with optional connection settings: `s3://BUCKET/KEY?endpoint=URL&region=NAME`.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -7,41 +7,43 @@ use std::time::Duration;
 use http::Uri;
 use percent_encoding::percent_decode_str;
 
-/// S3 refuses smaller parts, except the last one.
+/// S3's minimum size for every part but the last.
 const MIN_PART_SIZE: u64 = 5 << 20;
-/// Parts grow to 32 times their first size, and S3 refuses those above 5 GiB.
+/// Maximum initial part size. Parts grow up to 32-fold, and S3 limits them to 5 GiB.
 const MAX_PART_SIZE: u64 = 128 << 20;
 
-/// A text that is no address. The messages repeat no values, which could be secrets in the wrong place.
+/// An invalid S3 URL. Messages omit the offending values, which could be misplaced secrets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// The scheme or the bucket is missing.
-    #[error("an address in S3 has the form s3://BUCKET/KEY")]
+    #[error("invalid S3 URL: expected s3://BUCKET/KEY")]
     Form,
-    /// It has a user and a password.
+    /// The URL contains a username or password.
     #[error(
-        "credentials do not belong into an address: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or write ~/.aws/credentials"
+        "an S3 URL must not contain credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use \
+         ~/.aws/credentials"
     )]
     Credentials,
-    /// Servers and proxies would shorten the path.
-    #[error("the key of an address in S3 has an empty part, `.` or `..`")]
+    /// The key has an empty, `.` or `..` segment, which servers and proxies would normalize away.
+    #[error("invalid S3 URL: the key contains an empty, `.` or `..` segment")]
     Key,
     /// An unknown parameter.
     #[error(
-        "an address in S3 has no parameter {0:?}: there are endpoint, public-endpoint, region, addressing, ca, credentials-file, profile, part-size, timeout and attempts"
+        "unknown S3 URL parameter {0:?}: expected endpoint, public-endpoint, region, addressing, ca, \
+         credentials-file, profile, part-size, timeout or attempts"
     )]
     Parameter(String),
-    /// A wrong value.
-    #[error("the parameter {0} of an address in S3 must be {1}")]
+    /// A parameter has an invalid value. Contains the parameter name and the expected format.
+    #[error("the S3 URL parameter {0} must be {1}")]
     Value(String, &'static str),
 }
 
-/// Where a request names its bucket.
+/// The bucket addressing style.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Addressing {
-    /// `https://HOST/BUCKET/KEY`
+    /// Path style: `https://HOST/BUCKET/KEY`.
     Path,
-    /// `https://BUCKET.HOST/KEY`
+    /// Virtual-hosted style: `https://BUCKET.HOST/KEY`.
     Virtual,
 }
 
@@ -55,7 +57,7 @@ impl Addressing {
     }
 }
 
-/// A place in a bucket. It never holds a secret.
+/// A parsed S3 URL. It never contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     text: String,
@@ -74,7 +76,12 @@ pub struct Address {
 }
 
 impl Address {
-    /// Reads `s3://BUCKET[/KEY][?NAME=VALUE&…]`. The key is taken as it is, as the AWS tools do.
+    /// Parses `s3://BUCKET[/KEY][?NAME=VALUE&…]`. As in the AWS CLI, the key is not percent-decoded.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the scheme, bucket or key is invalid, the URL contains credentials, or a parameter is unknown
+    /// or has an invalid value.
     pub fn parse(text: &str) -> Result<Address, AddressError> {
         let rest = text.strip_prefix("s3://").ok_or(AddressError::Form)?;
         let (place, parameters) = rest.split_once('?').unwrap_or((rest, ""));
@@ -134,32 +141,32 @@ impl Address {
             }
             "attempts" => {
                 let count = value.parse().ok().filter(|count| *count > 0);
-                self.attempts = count.ok_or_else(|| wrong("a number from 1"))?;
+                self.attempts = count.ok_or_else(|| wrong("a positive integer"))?;
             }
             _ => return Err(AddressError::Parameter(name.to_owned())),
         }
         Ok(())
     }
 
-    /// What follows the bucket; it may be empty.
+    /// Returns the object key or prefix, which may be empty.
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// The address as it was written, with its parameters.
+    /// Returns the original URL, including its parameters.
     pub fn as_str(&self) -> &str {
         &self.text
     }
 }
 
-/// Without the parameters.
+/// Formats the URL without its parameters.
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.text.split('?').next().unwrap_or_default())
     }
 }
 
-/// Reads the address of a server. It may have a path.
+/// Parses an HTTP(S) endpoint URL, which may include a path.
 pub(crate) fn endpoint(text: &str) -> Option<Uri> {
     let uri: Uri = text.parse().ok()?;
     let is_plain = !uri.authority()?.as_str().contains('@') && uri.query().is_none();

@@ -1,4 +1,4 @@
-//! A bucket holds objects by their keys.
+//! Object operations on a bucket.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
@@ -16,73 +16,87 @@ use crate::settings::SettingsError;
 use crate::transport::{Payload, Request, SIGNATURE_TTL, Transport};
 use crate::xml;
 
-/// What a server says about an object.
+/// Object metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
-    /// Its key.
+    /// The full key within the bucket.
     pub key: String,
-    /// Its size in bytes.
+    /// Size in bytes.
     pub size: u64,
-    /// When it was written, by the server's clock. Many servers count whole seconds.
+    /// Modification time by the server's clock, often rounded to whole seconds.
     pub modified: SystemTime,
-    /// Its `ETag`, which changes with its content.
+    /// The `ETag`, which changes with the content.
     pub version: String,
 }
 
 /// A small object with its content.
 #[derive(Clone, Debug)]
 pub struct Document {
-    /// The object.
+    /// The object's metadata.
     pub object: Object,
-    /// Its age, by the server's clock alone.
+    /// Time since the last modification, measured by the server's clock.
     pub age: Duration,
-    /// Its content.
+    /// The complete object body.
     pub content: Vec<u8>,
 }
 
-/// What a key must hold for a write to succeed. Otherwise the server answers 412 or 409. Some servers ignore this.
+/// A precondition for a write. The server responds with 412 or 409 if it fails, but some servers ignore it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition<'a> {
-    /// Anything.
+    /// No precondition.
     Always,
-    /// Nothing.
+    /// The key must not exist (`If-None-Match: *`).
     Absent,
-    /// An object of this version.
+    /// The existing object must have this `ETag` (`If-Match`).
     Version(&'a str),
 }
 
-/// What is directly below a prefix.
+/// A non-recursive listing of a prefix.
 #[derive(Clone, Debug, Default)]
 pub struct Listing {
-    /// The objects.
+    /// Objects directly under the prefix.
     pub objects: Vec<Object>,
-    /// The longer prefixes, each with its slash.
+    /// Common prefixes, each with a trailing slash.
     pub dirs: Vec<String>,
 }
 
-/// A bucket. Each operation is repeated after failures that may pass. Cloning is cheap.
+/// A client for one bucket. Operations are retried after transient failures. Cloning is cheap.
 #[derive(Clone, Debug)]
 pub struct Bucket {
     pub(crate) transport: Arc<Transport>,
-    /// Keys whose removal may still be on its way, each with the time at which that request expires.
+    /// Keys with an unacknowledged delete request, mapped to the time that request expires.
     pending_deletes: Arc<Mutex<HashMap<String, Instant>>>,
 }
 
 impl Bucket {
-    /// The bucket of an address. This reads the settings, and sends nothing.
+    /// Creates a client for the bucket in `address` without contacting the server.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no credentials are found, an AWS settings file or CA bundle is unreadable, or the endpoint or
+    /// proxy is invalid.
     pub fn open(address: &Address) -> std::result::Result<Bucket, SettingsError> {
         Ok(Bucket { transport: Arc::new(Transport::new(address)?), pending_deletes: Arc::default() })
     }
 
-    /// Describes an object.
+    /// Returns an object's metadata, or `None` if it does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server is unreachable, rejects the request, or omits the size or modification time.
     pub async fn head(&self, key: &str) -> Result<Option<Object>> {
-        let request = Request::new("look for", Method::Head, key);
+        let request = Request::new("look up", Method::Head, key);
         let Some(answer) = unless_missing(self.transport.call(&request).await)? else { return Ok(None) };
         let size = text(&answer.headers, CONTENT_LENGTH).and_then(|text| text.parse().ok());
         self.described(&request, &answer.headers, size).map(Some)
     }
 
-    /// Reads a small object.
+    /// Reads a small object into memory, or returns `None` if it does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server is unreachable or rejects the request, or the response is malformed or exceeds 16
+    /// MiB.
     pub async fn get(&self, key: &str) -> Result<Option<Document>> {
         let request = Request::new("read", Method::Get, key);
         let Some(answer) = unless_missing(self.transport.call(&request).await)? else { return Ok(None) };
@@ -94,7 +108,10 @@ impl Bucket {
 
     fn described(&self, request: &Request<'_>, headers: &HeaderMap, size: Option<u64>) -> Result<Object> {
         let (Some(size), Some(modified)) = (size, time(headers, LAST_MODIFIED)) else {
-            return Err(self.failed(request, Cause::Protocol("the object has no size or no time".to_owned())));
+            return Err(self.failed(
+                request,
+                Cause::Protocol("missing Content-Length or Last-Modified header".to_owned()),
+            ));
         };
         let version = text(headers, ETAG).unwrap_or_default().to_owned();
         Ok(Object { key: request.key.to_owned(), size, modified, version })
@@ -105,6 +122,10 @@ impl Bucket {
     }
 
     /// Writes a small object.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `condition` does not hold, or the server is unreachable or rejects the request.
     pub async fn put(&self, key: &str, content: Bytes, condition: Condition<'_>) -> Result<()> {
         let request = Request::new("write", Method::Put, key).payload(Payload::Bytes(content));
         let request = match condition {
@@ -115,7 +136,12 @@ impl Bucket {
         self.transport.call(&request).await.map(drop)
     }
 
-    /// Removes an object, if it is there.
+    /// Deletes an object if it exists.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server is unreachable or rejects the request. After a timeout the deletion may still take
+    /// effect; see [`Bucket::pending_delete`].
     pub async fn delete(&self, key: &str) -> Result<()> {
         let done = unless_missing(self.transport.call(&Request::new("remove", Method::Delete, key)).await);
         let is_open = match &done {
@@ -130,7 +156,8 @@ impl Bucket {
         done.map(drop)
     }
 
-    /// For how long a removal of this key that got no answer may still happen. It would take a new object along.
+    /// Returns how much longer an unacknowledged delete of `key` could take effect. An object written during
+    /// that time may be lost.
     pub fn pending_delete(&self, key: &str) -> Option<Duration> {
         self.pending_deletes().get(key).map(|until| until.saturating_duration_since(Instant::now()))
     }
@@ -141,7 +168,12 @@ impl Bucket {
         doubts
     }
 
-    /// Lists what is directly below a prefix. Some servers show changes only after a while.
+    /// Lists the objects and common prefixes directly under `prefix`. On some servers, listings are only
+    /// eventually consistent.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server is unreachable, rejects the request, or returns a malformed or incomplete listing.
     pub async fn list(&self, prefix: &str) -> Result<Listing> {
         let (mut listing, mut token) = (Listing::default(), None);
         loop {
@@ -153,7 +185,8 @@ impl Bucket {
             let answer = self.transport.call(&request).await;
             let failed = |cause| self.transport.error("list", prefix, cause);
             let answer = answer.map_err(|error| Error { attempts: error.attempts, ..failed(error.cause) })?;
-            // A list that ends too early must not look complete, and one that stands still must not go on for ever.
+            // Reject a truncated page without a new continuation token: it would look complete or loop
+            // forever.
             let next = xml::read(&answer.body, "ListBucketResult", |page| {
                 for node in xml::all(page, "Contents") {
                     listing.objects.push(listed(node)?);
@@ -171,9 +204,13 @@ impl Bucket {
         }
     }
 
-    /// An address at which anybody can read an object within [`SIGNATURE_TTL`].
+    /// Returns a presigned download URL that is valid for [`SIGNATURE_TTL`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the public endpoint and `key` do not form a valid URL.
     pub fn signed_address(&self, key: &str) -> Result<String> {
-        let request = Request::new("sign the address of", Method::Get, key);
+        let request = Request::new("presign a URL for", Method::Get, key);
         self.transport.public(&request).map_err(|cause| self.failed(&request, cause))
     }
 }

@@ -1,4 +1,4 @@
-//! An error names the act, the object and the server, and has the cause as its source.
+//! S3 errors, which name the operation, object and server.
 
 use std::io;
 use std::time::Duration;
@@ -8,9 +8,9 @@ use http::StatusCode;
 /// Result of an operation on a bucket.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// An operation that failed, after all its attempts.
+/// An S3 operation that failed and will not be retried further.
 #[derive(Debug, thiserror::Error)]
-#[error("{operation} {object} at {server}{}", if *attempts > 1 { format!(" ({attempts} attempts)") } else { String::new() })]
+#[error("failed to {operation} {object} at {server}{}", if *attempts > 1 { format!(" ({attempts} attempts)") } else { String::new() })]
 pub struct Error {
     pub(crate) operation: &'static str,
     pub(crate) object: String,
@@ -24,36 +24,36 @@ pub struct Error {
 /// Why an attempt failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Cause {
-    /// There was no connection, or it broke.
+    /// The connection could not be established or was interrupted.
     #[error("the connection failed")]
     Connection(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// The handshake failed in a way that lasts.
-    #[error("TLS failed (a private authority is named by ca=FILE in the address, or by AWS_CA_BUNDLE)")]
+    /// The TLS handshake failed permanently.
+    #[error("TLS failed (to trust a private CA, add ca=FILE to the S3 URL or set AWS_CA_BUNDLE)")]
     Tls(#[source] rustls::Error),
-    /// Nothing moved for so long.
-    #[error("no answer within {0:?}")]
+    /// The request made no progress for this duration.
+    #[error("no response within {0:?}")]
     Silent(Duration),
-    /// The server said no.
-    #[error("the server answered {status}{}", reason(code, message))]
+    /// The server returned an error response.
+    #[error("the server returned {status}{}", reason(code, message))]
     Refused {
-        /// The status.
+        /// The HTTP status code.
         status: StatusCode,
-        /// S3's word for it; empty in answers to HEAD.
+        /// The S3 error code; empty for HEAD requests.
         code: String,
-        /// Its sentence.
+        /// The server's error message.
         message: String,
     },
-    /// The server does not have all that it has acknowledged.
-    #[error("the server has lost a part of the upload ({0}), so the upload must begin again")]
+    /// The server lost data that it had acknowledged.
+    #[error("the server has lost a part of the upload ({0}), so the upload must be restarted")]
     Lost(String),
-    /// The rest of an object would be that of another version.
-    #[error("the object was replaced meanwhile")]
+    /// The object changed before an interrupted download could resume.
+    #[error("the object was replaced during the download")]
     Replaced,
-    /// The answer is not what the protocol says.
-    #[error("the answer is not that of an S3 server: {0}")]
+    /// The response violates the S3 protocol.
+    #[error("invalid S3 response: {0}")]
     Protocol(String),
-    /// A part can't be kept on the disk.
-    #[error("keep a part in a temporary file")]
+    /// A part could not be buffered on disk.
+    #[error("failed to buffer a part in a temporary file")]
     Spool(#[source] io::Error),
 }
 
@@ -62,14 +62,15 @@ fn reason(code: &str, message: &str) -> String {
 }
 
 impl Cause {
-    /// Whether the same request may succeed later.
+    /// Returns whether a retry may succeed.
     pub fn is_transient(&self) -> bool {
         match self {
             Cause::Connection(_) | Cause::Silent(_) => true,
             Cause::Refused { status, code, .. } => {
                 status.is_server_error() && *status != StatusCode::NOT_IMPLEMENTED
                     || matches!(status.as_u16(), 408 | 429)
-                    // The second and third mean that the body was damaged on its way. The last two may come with 200.
+                    // `BadDigest` and `IncompleteBody` indicate corruption in transit. The last two codes can
+                    // arrive with status 200.
                     || ["RequestTimeout", "BadDigest", "IncompleteBody", "InternalError", "SlowDown"]
                         .contains(&code.as_str())
             }
@@ -79,7 +80,7 @@ impl Cause {
 }
 
 impl Error {
-    /// The status with which the server has refused.
+    /// Returns the HTTP status if the server sent an error response.
     pub fn status(&self) -> Option<StatusCode> {
         match &self.cause {
             Cause::Refused { status, .. } => Some(*status),
@@ -92,7 +93,7 @@ impl Error {
     }
 }
 
-/// Turns "there is no such object" into `None`. A missing bucket stays an error.
+/// Maps a missing object to `None`. A missing bucket remains an error.
 pub(crate) fn unless_missing<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) && !error.has_code(&["NoSuchBucket"]) => {

@@ -1,11 +1,25 @@
-//! A client of S3 and of compatible servers, for objects of any size in little memory.
+//! A client for S3 and compatible servers that streams objects of any size in bounded memory.
 //!
-//! Map: an [`Address`] is what a user writes. `settings` completes it from the variables and files of the AWS
-//! tools. `transport` signs a request, sends it, and repeats it. A [`Bucket`] has the operations on objects.
-//! `reader` streams an object, and goes on where a connection broke. A [`Writer`] stores a stream, whole or not at
-//! all, with its parts on the disk. `multipart` has the requests for that, and `xml` reads answers.
+//! - [`Address`] is a parsed `s3://` URL. The `settings` module fills in the rest from the standard AWS
+//!   environment variables and files.
+//! - [`Bucket`] provides the object operations. Downloads (`reader`) resume after a broken connection.
+//! - [`Writer`] uploads a stream of unknown length, buffering its parts on disk. The object appears
+//!   atomically.
+//! - `transport` signs, sends and retries requests, `multipart` implements multipart uploads, and `xml`
+//!   parses responses.
 //!
-//! Deliberately absent: any knowledge of what the objects mean.
+//! Object content is opaque to this crate, and an [`Address`] never contains credentials.
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_s3::Address;
+//!
+//! let address = Address::parse("s3://backups/cluster/daily?region=eu-west-1")?;
+//! assert_eq!(address.key(), "cluster/daily");
+//! assert_eq!(address.to_string(), "s3://backups/cluster/daily");
+//! # Ok::<(), gantry_s3::AddressError>(())
+//! ```
 
 mod address;
 mod bucket;

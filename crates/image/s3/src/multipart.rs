@@ -1,4 +1,4 @@
-//! A multipart upload is an object that arrives in parts, and appears when they are joined.
+//! Multipart uploads and server-side copies.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::header::ETAG;
@@ -9,12 +9,12 @@ use crate::error::{Cause, Error, Result, unless_missing};
 use crate::transport::{Payload, Request, encoded};
 use crate::xml;
 
-/// S3 allows no more parts.
+/// S3's limit on the number of parts per upload.
 const MAX_PARTS: u64 = 10_000;
-/// So many parts are copied at a time.
+/// Number of parts copied concurrently.
 const COPY_CONCURRENCY: usize = 8;
 
-/// An upload that has begun. Its parts take room until it is completed or aborted.
+/// An in-progress multipart upload. Its parts consume storage until it is completed or aborted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Multipart {
     /// The key that the object will have.
@@ -30,13 +30,13 @@ impl Multipart {
 
 impl Bucket {
     pub(crate) async fn begin(&self, key: &str) -> Result<Multipart> {
-        let request = Request::new("begin the upload of", Method::Post, key).query("uploads", "");
+        let request = Request::new("start the upload of", Method::Post, key).query("uploads", "");
         let answer = self.transport.call(&request).await?;
         let id = xml::read(&answer.body, "InitiateMultipartUploadResult", |node| xml::text(node, "UploadId"));
         Ok(Multipart { key: key.to_owned(), id: id.map_err(|cause| self.failed(&request, cause))? })
     }
 
-    /// Sends a part, counted from 1, and returns its receipt.
+    /// Uploads part `number` (1-based) and returns its ETag.
     pub(crate) async fn put_part(&self, upload: &Multipart, number: usize, part: Payload) -> Result<String> {
         let request =
             upload.request("write a part of", Method::Put).query("partNumber", number).payload(part);
@@ -45,7 +45,7 @@ impl Bucket {
         receipt.ok_or_else(|| self.failed(&request, Cause::Protocol("a part has no ETag".to_owned())))
     }
 
-    /// Joins the parts, and makes sure that the object has all their bytes.
+    /// Completes the upload and verifies the size of the resulting object.
     pub(crate) async fn complete(&self, upload: &Multipart, receipts: &[String], size: u64) -> Result<()> {
         let parts = receipts.iter().zip(1..).map(|(receipt, number)| {
             format!("<Part><PartNumber>{number}</PartNumber><ETag>{}</ETag></Part>", xml::escaped(receipt))
@@ -56,7 +56,8 @@ impl Bucket {
         let request = request.payload(Payload::Bytes(list.into()));
         let before = self.head(&upload.key).await?;
         let unknown = match self.transport.call(&request).await {
-            // An attempt whose answer was lost may have completed it. Then the key has a new object.
+            // An earlier attempt whose response was lost may have succeeded, in which case the object has
+            // changed.
             Err(error) if error.has_code(&["NoSuchUpload"]) && error.attempts > 1 => Some(error),
             other => other.map(|_| None).map_err(as_loss)?,
         };
@@ -67,7 +68,7 @@ impl Bucket {
         }
     }
 
-    /// Removes a new object that has not the size that it should have.
+    /// Checks a new object's size and deletes the object on a mismatch.
     async fn verify_size(&self, request: &Request<'_>, found: Option<u64>, size: u64) -> Result<()> {
         if found == Some(size) {
             return Ok(());
@@ -77,23 +78,35 @@ impl Bucket {
         Err(self.failed(request, Cause::Lost(what)))
     }
 
-    /// Gives an upload up, and frees its parts.
+    /// Aborts an upload and frees its parts. An unknown upload is ignored.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server is unreachable or rejects the request.
     pub async fn abort(&self, upload: &Multipart) -> Result<()> {
         let request = upload.request("abort the upload of", Method::Delete);
         unless_missing(self.transport.call(&request).await).map(drop)
     }
 
-    /// The same where the caller has another error to tell, or nobody to tell it to.
+    /// Aborts an upload on a best-effort basis, logging any error.
     pub(crate) async fn abandon(&self, upload: &Multipart) {
         if let Err(error) = self.abort(upload).await {
-            tracing::warn!(error = gantry_model::error::chain(&error), "parts of an upload stay in S3");
+            tracing::warn!(
+                error = gantry_model::error::chain(&error),
+                "failed to abort a multipart upload; its parts remain in S3"
+            );
         }
     }
 
-    /// The uploads that have begun and not ended, whose keys begin with a prefix.
+    /// Lists the in-progress multipart uploads whose keys start with `prefix`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server is unreachable, rejects the request or returns a malformed listing.
     pub async fn unfinished(&self, prefix: &str) -> Result<Vec<Multipart>> {
         let all = match self.uploads(prefix).await? {
-            // MinIO takes the prefix for a whole key. Credentials may be limited to the prefix.
+            // MinIO treats the prefix as a full key, so retry without it. Ignore errors: the credentials may
+            // be limited to the prefix.
             none if none.is_empty() && !prefix.is_empty() => self.uploads("").await.unwrap_or_default(),
             found => found,
         };
@@ -122,7 +135,12 @@ impl Bucket {
         }
     }
 
-    /// Has the server copy an object of this size. The copy appears whole or not at all.
+    /// Copies an object of `size` bytes on the server. The copy appears atomically.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server is unreachable or rejects a request. The cause is [`Cause::Lost`] if the copy is
+    /// incomplete.
     pub async fn copy(&self, from: &str, to: &str, size: u64) -> Result<()> {
         let source = format!("/{}/{}", self.transport.address.bucket, encoded(from));
         let step = (4 * self.transport.address.part_size).max(size.div_ceil(MAX_PARTS));
@@ -163,7 +181,7 @@ impl Bucket {
     }
 }
 
-/// A server that does not know a part or an upload which it has acknowledged has lost it.
+/// Maps errors about an unknown part or upload, which the server had acknowledged, to [`Cause::Lost`].
 fn as_loss(error: Error) -> Error {
     match ["InvalidPart", "NoSuchUpload"].into_iter().find(|code| error.has_code(&[code])) {
         Some(code) => Error { cause: Cause::Lost(code.to_owned()), ..error },

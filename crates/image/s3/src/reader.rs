@@ -1,4 +1,4 @@
-//! A reader streams the bytes of an object. If a connection breaks or stands still, it goes on with another one.
+//! Streaming downloads that resume after a broken or stalled connection.
 
 use std::ops::Range;
 
@@ -13,7 +13,8 @@ use crate::error::{Cause, Result};
 use crate::transport::{Attempts, Request, next_chunk};
 
 impl Bucket {
-    /// Streams these bytes of an object. The stream has all of them, of one version, or ends with an error.
+    /// Streams a byte range of an object. The stream yields the whole range from a single object version or
+    /// ends with an error.
     pub fn read(&self, key: &str, range: Range<u64>) -> impl Stream<Item = Result<Bytes>> + Send + use<> {
         let reader =
             Reader { bucket: self.clone(), key: key.to_owned(), rest: range, version: None, body: None };
@@ -27,7 +28,7 @@ struct Reader {
     bucket: Bucket,
     key: String,
     rest: Range<u64>,
-    /// That of the first answer.
+    /// ETag of the first response.
     version: Option<String>,
     body: Option<Incoming>,
 }
@@ -53,7 +54,7 @@ impl Reader {
             None => self.ask().await?,
         };
         let piece = next_chunk(&mut body, self.bucket.transport.address.timeout).await?;
-        let mut piece = piece.ok_or_else(|| Cause::Connection("the answer has ended too early".into()))?;
+        let mut piece = piece.ok_or_else(|| Cause::Connection("the response ended prematurely".into()))?;
         piece.truncate(usize::try_from(self.rest.end - self.rest.start).unwrap_or(usize::MAX));
         self.rest.start += piece.len() as u64;
         self.body = Some(body);
@@ -70,7 +71,7 @@ impl Reader {
             .await?;
         let range = text(answer.headers(), CONTENT_RANGE);
         if !range.map_or(start == 0, |range| range.starts_with(&format!("bytes {start}-"))) {
-            return Err(Cause::Protocol(format!("it does not begin at byte {start}")));
+            return Err(Cause::Protocol(format!("the body does not start at byte {start}")));
         }
         let version = text(answer.headers(), ETAG).unwrap_or_default();
         if self.version.get_or_insert_with(|| version.to_owned()) != version {

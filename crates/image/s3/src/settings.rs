@@ -1,5 +1,5 @@
-//! Settings say how a bucket is reached. Each comes from the address, or else from the variables of the AWS tools, or
-//! else from a profile in their files.
+//! Resolves connection settings from, in order of precedence, the S3 URL, AWS environment variables and the
+//! AWS profile.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -10,35 +10,36 @@ use http::Uri;
 
 use crate::address::{Address, Addressing, endpoint};
 
-/// Settings that are missing or can't be used.
+/// Missing or invalid S3 settings.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
-    /// Nothing has credentials.
+    /// No credentials were found.
     #[error(
-        "there are no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or write the profile [{profile}] into {}",
+        "no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or add the profile \
+         [{profile}] to {}",
         file.display()
     )]
     NoCredentials {
-        /// The profile that was looked for.
+        /// Name of the selected AWS profile.
         profile: String,
-        /// The file of credentials.
+        /// Path of the credentials file.
         file: PathBuf,
     },
-    /// A file is there, and can't be read.
-    #[error("read the settings for S3 in {}", .0.display())]
+    /// A settings file exists but is unreadable.
+    #[error("failed to read the S3 settings in {}", .0.display())]
     File(PathBuf, #[source] io::Error),
-    /// The endpoint, or the host that follows from region and bucket, is none.
-    #[error("the endpoint of S3 must be http://HOST[:PORT] or https://HOST[:PORT]")]
+    /// The endpoint, or the host derived from the region and bucket, is invalid.
+    #[error("the S3 endpoint must be http://HOST[:PORT] or https://HOST[:PORT]")]
     Endpoint,
-    /// The authorities can't be used.
-    #[error("read the CA certificates for S3")]
+    /// The CA bundle is unreadable or invalid.
+    #[error("failed to read the CA certificates for S3")]
     Authorities(#[from] gantry_http_client::tls::TrustError),
     /// `HTTP_PROXY` or `HTTPS_PROXY` is invalid.
-    #[error("use the proxy for S3")]
+    #[error("invalid proxy settings for S3")]
     Proxy(#[from] gantry_http_client::ProxyError),
 }
 
-/// What signs requests.
+/// AWS credentials for signing requests.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Credentials {
     pub key: String,
@@ -52,21 +53,21 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// How a bucket is reached.
+/// Resolved connection settings for a bucket.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// The server, for messages.
+    /// Endpoint URL, for error messages.
     pub server: String,
-    /// The address of the bucket, with a slash at its end.
+    /// Bucket URL, with a trailing slash.
     pub base: String,
-    /// The same for others.
+    /// Bucket URL to use in presigned URLs for external clients.
     pub public_base: String,
     pub region: String,
     pub ca: Option<PathBuf>,
     pub credentials: Credentials,
 }
 
-/// The value of a variable of this process; an empty one counts as none.
+/// Reads an environment variable, treating an empty value as unset.
 pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
@@ -88,7 +89,7 @@ impl Settings {
             variables.iter().find_map(|name| variable(name)).or_else(|| profile.get(key).cloned())
         };
 
-        // What the address names goes before the variables, like the AWS tools' `--profile`.
+        // A profile or file named in the URL overrides the environment, like the AWS CLI's `--profile`.
         let is_named = address.profile.is_some() || address.credentials_file.is_some();
         let of_variables = credentials(|key| variable(&key.to_uppercase())).filter(|_| !is_named);
         let credentials = of_variables.or_else(|| credentials(|key| profile.get(key).cloned()));
@@ -98,7 +99,8 @@ impl Settings {
         let region = region.unwrap_or_else(|| "us-east-1".to_owned());
         let own = address.endpoint.as_ref().map(Uri::to_string);
         let own = own.or_else(|| told(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"], "endpoint_url"));
-        // Amazon's certificates do not cover a bucket with dots. Other servers seldom have a name for each bucket.
+        // Amazon's certificates do not cover bucket names with dots, and other servers rarely have per-bucket
+        // hostnames.
         let is_path = own.is_some() || address.bucket.contains('.');
         let addressing = address.addressing.or_else(|| Addressing::parse(profile.get("addressing_style")?));
         let addressing = addressing.unwrap_or(if is_path { Addressing::Path } else { Addressing::Virtual });
@@ -134,7 +136,7 @@ fn base(server: &Uri, bucket: &str, addressing: Addressing) -> String {
     }
 }
 
-/// The keys of a profile in a file, which may be missing. Indented keys count only below `s3 =`.
+/// Reads a profile's settings from an optional file. Nested settings are used only under `s3 =`.
 fn section(path: &Path, profile: &str) -> Result<HashMap<String, String>, SettingsError> {
     let text = match std::fs::read_to_string(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),

@@ -1,4 +1,4 @@
-//! The transport signs a request, sends it, and repeats it while there is hope.
+//! Signs and sends requests, retrying transient failures.
 
 use parking_lot::Mutex;
 use std::fs::File;
@@ -25,23 +25,23 @@ use crate::error::{Cause, Error, Result};
 use crate::settings::{Credentials, Settings, SettingsError, variable};
 use crate::xml;
 
-/// How long a signed request is valid. S3 allows clocks to differ by as much.
+/// How long a signed request is valid. Equals the clock skew that S3 tolerates.
 pub const SIGNATURE_TTL: Duration = Duration::from_secs(15 * 60);
-/// Credentials are looked for again after this time, because temporary ones are replaced in their file.
+/// Interval for reloading credentials, because temporary credentials are rotated in their file.
 const CREDENTIALS_TTL: Duration = Duration::from_secs(30);
-/// How much of a part is read at a time.
+/// Number of bytes per read from a part file.
 const CHUNK_SIZE: u64 = 64 << 10;
-/// The most that a connection buffers in each direction.
+/// Maximum number of bytes that a connection buffers in each direction.
 const MAX_BUFFER_SIZE: usize = 256 << 10;
-/// So many parts are sent at a time. Each fills the buffer of its connection.
+/// Maximum number of concurrent part uploads. Each fills its connection's buffer.
 const UPLOAD_CONCURRENCY: usize = 16;
-/// The longest answer that is read into memory. A page of a list has a megabyte at most.
+/// Maximum size of a buffered response. A listing page is at most about 1 MB.
 const MAX_RESPONSE_SIZE: usize = 16 << 20;
-/// What a signature of version 4 wants encoded in a path.
+/// Characters that Signature Version 4 requires to be percent-encoded in a path.
 const RESERVED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/');
 
-/// A request's body, which can be sent again.
+/// A replayable request body.
 #[derive(Clone, Debug)]
 pub(crate) enum Payload {
     Bytes(Bytes),
@@ -51,15 +51,15 @@ pub(crate) enum Payload {
 /// A request before it is signed.
 #[derive(Debug)]
 pub(crate) struct Request<'a> {
-    /// What it does, for messages.
+    /// Verb phrase for error messages.
     pub operation: &'static str,
     pub method: Method,
-    /// Empty: the bucket itself.
+    /// Object key; empty for operations on the bucket itself.
     pub key: &'a str,
     pub query: Vec<(&'static str, String)>,
     pub headers: Vec<(&'static str, String)>,
     pub payload: Option<Payload>,
-    /// The server copies or joins data before it answers. Then it may report a failure with the status 200.
+    /// Whether the server copies or assembles data before responding. Such requests can fail with status 200.
     pub is_work: bool,
 }
 
@@ -88,7 +88,8 @@ impl<'a> Request<'a> {
         self
     }
 
-    /// The signature does not cover the body. It covers the checksum, which the server verifies.
+    /// Sets the body and its `Content-MD5`. The signature covers only that checksum, which the server
+    /// verifies.
     pub fn payload(self, payload: Payload) -> Request<'a> {
         let md5 = match &payload {
             Payload::Bytes(bytes) => Md5::digest(bytes).into(),
@@ -102,20 +103,20 @@ impl<'a> Request<'a> {
     }
 }
 
-/// An answer that was read whole.
+/// A response with its complete body.
 #[derive(Debug)]
 pub(crate) struct BufferedResponse {
     pub headers: HeaderMap,
     pub body: Vec<u8>,
-    /// An earlier attempt got no answer of the server itself, which may still carry it out.
+    /// Whether an earlier attempt timed out and could still be executed by the server.
     pub has_straggler: bool,
 }
 
-/// The way to one bucket. It keeps connections open between requests.
+/// A pooled HTTP client for one bucket.
 #[derive(Debug)]
 pub(crate) struct Transport {
     pub address: Address,
-    /// The turns of parts.
+    /// Limits concurrent part uploads.
     parts: Semaphore,
     settings: Settings,
     credentials: Mutex<(Credentials, Instant)>,
@@ -144,7 +145,9 @@ impl Transport {
         if known.1.elapsed() > CREDENTIALS_TTL {
             match Settings::find(&self.address, variable) {
                 Ok(settings) => known.0 = settings.credentials,
-                Err(error) => tracing::warn!(%error, "the former credentials for S3 stay in use"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to reload the S3 credentials; keeping the previous ones")
+                }
             }
             known.1 = Instant::now();
         }
@@ -155,7 +158,7 @@ impl Transport {
         self.sign(&self.settings.base, request)
     }
 
-    /// An address at which anybody can make this request for a while.
+    /// Returns a presigned URL for `request` on the public endpoint.
     pub fn public(&self, request: &Request<'_>) -> std::result::Result<String, Cause> {
         self.sign(&self.settings.public_base, request)
     }
@@ -183,7 +186,7 @@ impl Transport {
         Error { operation, object, server: self.settings.server.clone(), attempts: 1, cause }
     }
 
-    /// Sends a request, reads the answer, and repeats both after failures that may pass.
+    /// Sends a request and buffers the response, retrying transient failures.
     pub async fn call(&self, request: &Request<'_>) -> Result<BufferedResponse> {
         let mut attempts = Attempts::default();
         loop {
@@ -199,7 +202,8 @@ impl Transport {
     }
 
     async fn once(&self, request: &Request<'_>) -> std::result::Result<(HeaderMap, Vec<u8>), Cause> {
-        // Small blobs do not wait behind large ones, and no turn is held during a pause.
+        // Only large bodies need a permit, so small blobs do not queue behind them. No permit is held during
+        // backoff.
         let is_large =
             matches!(request.payload, Some(Payload::File { length, .. }) if length > MAX_BUFFER_SIZE as u64);
         let _turn = if is_large { self.parts.acquire().await.ok() } else { None };
@@ -215,7 +219,7 @@ impl Transport {
         self.address.timeout.saturating_mul(if request.is_work { 10 } else { 1 })
     }
 
-    /// One attempt, up to the head of a successful answer.
+    /// Sends a request once and returns as soon as the headers of a successful response arrive.
     pub async fn open(&self, request: &Request<'_>) -> std::result::Result<Response<Incoming>, Cause> {
         let (progress, mut moved) = watch::channel(());
         let (length, body) = body(request.payload.clone(), progress.clone());
@@ -245,7 +249,7 @@ impl Transport {
     }
 }
 
-/// The failed attempts of one operation.
+/// Retry state of one operation.
 #[derive(Debug, Default)]
 pub(crate) struct Attempts {
     failed: u32,
@@ -253,16 +257,17 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    /// Waits before the next attempt: 0.1 s, 0.2 s, … at most 5 s, with jitter. Gives the error back if there is no next one.
+    /// Sleeps with exponential backoff (0.1 s to 5 s, plus jitter), or returns `error` if it must not be
+    /// retried.
     pub async fn backoff(&mut self, transport: &Transport, error: Error) -> Result<()> {
         self.failed += 1;
         let is_silent = matches!(error.cause, Cause::Silent(_));
         self.silent += u32::from(is_silent || error.status() == Some(StatusCode::GATEWAY_TIMEOUT));
-        // Silence takes long, and whoever waits for us has a limit too. So it counts four times.
+        // A timeout counts as four attempts, because it is slow and callers have their own deadlines.
         if !error.cause.is_transient() || self.failed + 3 * self.silent >= transport.address.attempts {
             return Err(Error { attempts: self.failed, ..error });
         }
-        tracing::debug!(error = gantry_model::error::chain(&error), "a request to S3 is repeated");
+        tracing::debug!(error = gantry_model::error::chain(&error), "retrying an S3 request");
         let base = Duration::from_millis(50 << self.failed.min(7)).min(Duration::from_secs(5));
         let jitter = getrandom::u32().unwrap_or_default() % 256;
         tokio::time::sleep(base + base * jitter / 512).await;
@@ -270,7 +275,7 @@ impl Attempts {
     }
 }
 
-/// A key as a part of an address.
+/// Percent-encodes a key for use in a URL path.
 pub(crate) fn encoded(key: &str) -> String {
     utf8_percent_encode(key, RESERVED).to_string()
 }
@@ -293,7 +298,7 @@ fn client(
     Ok(gantry_http_client::Transport::new(Endpoint { host, security: Security::Verified }, &config))
 }
 
-/// A body with its length. It reports each piece that the connection takes.
+/// Returns the length and body for `payload`. A file body signals `progress` for each chunk sent.
 fn body(payload: Option<Payload>, progress: watch::Sender<()>) -> (u64, Body) {
     let of =
         |bytes: Bytes| (bytes.len() as u64, Full::new(bytes).map_err(|never| match never {}).boxed_unsync());
@@ -302,7 +307,7 @@ fn body(payload: Option<Payload>, progress: watch::Sender<()>) -> (u64, Body) {
         Some(Payload::Bytes(bytes)) => return of(bytes),
         Some(Payload::File { file, length, .. }) => (file, length),
     };
-    // The file was written a moment ago, so it is read from the kernel's cache, without a thread.
+    // The file was just written and is in the page cache, so no blocking thread is needed.
     let pieces = (0..length).step_by(CHUNK_SIZE as usize).map(move |at| {
         progress.send_replace(());
         let mut piece = vec![0; CHUNK_SIZE.min(length - at) as usize];
@@ -311,7 +316,7 @@ fn body(payload: Option<Payload>, progress: watch::Sender<()>) -> (u64, Body) {
     (length, StreamBody::new(futures_util::stream::iter(pieces).map_ok(Frame::data)).boxed_unsync())
 }
 
-/// The next piece of a body; `None` at its end.
+/// Returns the next chunk of a body, or `None` at its end.
 pub(crate) async fn next_chunk(
     body: &mut Incoming,
     timeout: Duration,
@@ -325,7 +330,7 @@ async fn whole(mut body: Incoming, timeout: Duration) -> std::result::Result<Vec
     while let Some(piece) = next_chunk(&mut body, timeout).await? {
         content.extend_from_slice(&piece);
         if content.len() > MAX_RESPONSE_SIZE {
-            return Err(Cause::Protocol(format!("it is longer than {MAX_RESPONSE_SIZE} bytes")));
+            return Err(Cause::Protocol(format!("the body exceeds {MAX_RESPONSE_SIZE} bytes")));
         }
     }
     Ok(content)
@@ -342,7 +347,7 @@ fn connection(error: impl std::error::Error + Send + Sync + 'static) -> Cause {
     Cause::Connection(Box::new(error))
 }
 
-/// Only code and message are taken. The rest of such a document may repeat the signed request.
+/// Extracts only the code and message from an error response; the rest may echo the signed request.
 fn response_error(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Cause {
     let clean = |text: Option<String>| -> String {
         text.unwrap_or_default().chars().filter(|c| !c.is_control()).take(300).collect()

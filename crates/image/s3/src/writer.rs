@@ -1,7 +1,8 @@
-//! A writer stores a stream of unknown length as one object, which appears whole or not at all.
+//! Uploads a stream of unknown length as one object that appears atomically.
 //!
-//! It fills one part while the one before is sent. Both are files without a name, so they need no memory, can be sent
-//! again, and are gone when the process dies. A stream that fits into one part is sent by one request.
+//! One part is filled while the previous one is uploaded. Both are anonymous temporary files, so they use no
+//! memory, can be resent and are cleaned up after a crash. A stream that fits in one part is sent in a single
+//! request.
 
 use std::fs::File;
 use std::io;
@@ -18,7 +19,7 @@ use crate::error::{Cause, Error, Result};
 use crate::multipart::Multipart;
 use crate::transport::{Payload, Request};
 
-/// An object on its way into a bucket. After an error that may pass, the same call can be made again.
+/// A streaming object upload. Any call can be retried after a transient error.
 #[derive(Debug)]
 pub struct Writer {
     bucket: Bucket,
@@ -26,11 +27,11 @@ pub struct Writer {
     dir: PathBuf,
     length: u64,
     upload: Option<Multipart>,
-    /// Of the parts that the server has.
+    /// ETags of the uploaded parts.
     receipts: Vec<String>,
-    /// The part after those.
+    /// The part being uploaded.
     in_flight: Option<InFlightPart>,
-    /// The part after that.
+    /// The part being filled.
     filling: Option<Part>,
     runtime: tokio::runtime::Handle,
 }
@@ -55,47 +56,53 @@ impl Part {
 #[derive(Debug)]
 struct InFlightPart {
     part: Part,
-    /// None after a failure.
+    /// The upload task; `None` after a failure.
     sending: Option<AbortOnDropHandle<Result<String>>>,
 }
 
-/// The size of the part after so many. S3 allows 10 000, so the later half grows: to 67 000 times the first size in all.
-/// Some servers want equal parts, and they get them up to there.
+/// Returns the size of the part that follows `before` parts.
+///
+/// S3 allows 10,000 parts. The first 5,000 have equal size, as some servers require. Later parts grow, for a
+/// total capacity of 67,000 times `first`.
 fn part_size(first: u64, before: usize) -> u64 {
     first << (before / 1000).saturating_sub(4).min(5)
 }
 
 impl Writer {
-    /// A writer for a key, which keeps up to two parts in a folder.
+    /// Creates a writer for `key` that buffers up to two parts in `dir`.
     pub fn new(bucket: &Bucket, key: String, dir: PathBuf, runtime: tokio::runtime::Handle) -> Writer {
         let (upload, receipts, in_flight, filling) = Default::default();
         Writer { bucket: bucket.clone(), key, dir, length: 0, upload, receipts, in_flight, filling, runtime }
     }
 
-    /// How many bytes it has taken.
+    /// Returns the number of bytes written.
     pub fn length(&self) -> u64 {
         self.length
     }
 
-    /// Whether nothing has been sent yet. Then the key can still be chosen, by [`Writer::rename`].
+    /// Returns whether nothing has been sent yet, so that [`Writer::rename`] can still change the key.
     pub fn is_unsent(&self) -> bool {
         self.upload.is_none()
     }
 
-    /// The key that the object will have.
+    /// Returns the destination key.
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// Chooses another key, unless parts have been sent.
+    /// Changes the destination key. Has no effect once parts have been sent.
     pub fn rename(&mut self, key: String) {
         if self.is_unsent() {
             self.key = key;
         }
     }
 
-    /// Takes the first of these bytes, at least one, and says how many. After an error it has taken none. The file is
-    /// written by the calling thread.
+    /// Writes a non-empty prefix of `bytes` and returns its length. File I/O runs on the calling thread.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the temporary file cannot be written or an earlier part cannot be uploaded. No bytes are
+    /// consumed on error.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<usize> {
         if self.remaining_capacity() == 0 {
             self.pass_on().await?;
@@ -130,7 +137,7 @@ impl Writer {
         self.bucket.transport.error("write", &self.key, cause)
     }
 
-    /// Begins to send the part that was being filled, once the one before has arrived.
+    /// Waits for the previous part, then starts uploading the current one.
     async fn pass_on(&mut self) -> Result<()> {
         let upload = match &self.upload {
             Some(upload) => upload.clone(),
@@ -150,7 +157,7 @@ impl Writer {
         )
     }
 
-    /// Waits until the server has the part that is leaving.
+    /// Waits for the in-flight part, resending it if its last upload failed.
     async fn await_part(&mut self, upload: &Multipart) -> Result<()> {
         let sending = self.in_flight.as_mut().and_then(|leaving| leaving.sending.take());
         let Some(leaving) = &self.in_flight else { return Ok(()) };
@@ -160,7 +167,12 @@ impl Writer {
         Ok(())
     }
 
-    /// Sends the rest, and makes the object appear.
+    /// Uploads the remaining data and makes the object visible.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server is unreachable or rejects a request. The cause is [`Cause::Lost`] if the server
+    /// lost a part.
     pub async fn finish(&mut self) -> Result<()> {
         let Some(upload) = self.upload.clone() else {
             let payload = self.filling.as_ref().map_or(Payload::Bytes(Default::default()), Part::payload);
@@ -174,7 +186,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Frees what the server has of an unfinished object. Dropping the writer does the same in the background.
+    /// Aborts the upload and frees its parts. Dropping the writer does this in the background.
     pub async fn abort(mut self) {
         self.in_flight = None;
         if let Some(upload) = self.upload.take() {
