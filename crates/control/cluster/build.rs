@@ -1,4 +1,4 @@
-//! Generates the gRPC services between nodes, and the client of etcd, from `proto/`, without `protoc`.
+//! Generates the inter-node gRPC services and the etcd client from `proto/`. Does not require `protoc`.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");

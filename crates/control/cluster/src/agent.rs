@@ -1,14 +1,16 @@
-//! The agent runs the tasks that the managers assign to this node. It continues to do so when it cannot reach
-//! a manager.
+//! The agent runs the tasks assigned to this node, and keeps running them while the managers are unreachable.
 //!
-//! | task | woken by | publishes |
-//! |---|---|---|
-//! | session ([`session`]) | the leader's messages, heartbeat timer, reports | assignments, the desired role, reports and volumes to the leader |
-//! | worker ([`worker`]) | assignments | overlay state, moves of volumes, goals of runners, the tasks that were applied |
-//! | networks ([`networks`]) | assignments | the index of the last assignment whose networks exist here |
-//! | runner, one for each task ([`runner`]) | its goal, its container | reports |
-//! | sweeper ([`logs`]) | a timer | nothing; it removes the logs of runs that have left the history |
-//! | keeper ([`disk`]) | assignments, reports | the agent's file, from which it starts again |
+//! It consists of these background tasks:
+//!
+//! - [`session`]: wakes on leader messages, the heartbeat timer and status reports. Publishes assignments and
+//!   the desired role locally, and sends statuses and the volume inventory to the leader.
+//! - [`worker`]: wakes on assignments. Publishes overlay state, volume moves, runner goals and the set of
+//!   applied tasks.
+//! - [`networks`]: wakes on assignments. Publishes the index of the latest assignment whose networks are set
+//!   up on this node.
+//! - [`runner`] (one per task): wakes on goal changes and container events. Publishes status reports.
+//! - [`logs`]: periodically removes the logs of runs that were pruned from the history.
+//! - [`disk`]: persists assignments and statuses so that the agent can resume after a restart.
 
 pub mod disk;
 mod heartbeat;
@@ -45,33 +47,33 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long a container waits until it has joined a network.
+/// Timeout for attaching a container to a network.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(15);
-/// For how long, and how often, the request is repeated while there is no leader.
+/// How long an attach request is retried while there is no leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What an agent needs to start.
+/// Configuration for starting an agent.
 pub struct AgentConfig {
-    /// Folder of the agent's file.
+    /// Directory containing the agent's state files.
     pub dir: PathBuf,
-    /// Seals the content of that folder.
+    /// Keystore that encrypts the files in `dir`.
     pub keystore: Keystore,
-    /// This node.
+    /// ID of this node.
     pub node_id: NodeId,
-    /// The address at which other nodes reach this one.
+    /// Address advertised to other nodes.
     pub addr: String,
-    /// The address of its tunnel endpoint.
+    /// Address of this node's overlay tunnel endpoint.
     pub data_path_addr: String,
-    /// The address at which it accepts streams from other nodes.
+    /// Address on which this node accepts streams from other nodes.
     pub stream_addr: String,
-    /// Its certificate, for those streams.
+    /// TLS credentials for node-to-node streams.
     pub credentials: Credentials,
-    /// The CA's certificate, for the node's description.
+    /// Root CA certificate in PEM format, reported in the node description.
     pub root_pem: String,
-    /// Calls to the managers.
+    /// Client for RPCs to the leader.
     pub calls: LeaderClient,
-    /// Runs the tasks.
+    /// Executor that runs the tasks.
     pub executor: Arc<dyn Executor>,
 }
 
@@ -85,52 +87,52 @@ struct Shared {
     config: AgentConfig,
     assignment: watch::Sender<Option<Arc<ReceivedAssignment>>>,
     applied: watch::Sender<BTreeSet<TaskId>>,
-    /// Index of the last assignment that the worker follows, and of the last one whose networks exist here.
+    /// Index of the latest assignment applied by the worker. `networked` is the equivalent for networks.
     followed: watch::Sender<u64>,
     networked: watch::Sender<u64>,
-    /// On all nodes, the networks match the store's state at this index.
+    /// Store index up to which all nodes have applied network changes.
     settled: watch::Sender<u64>,
     lease: lease::Lease,
     role: watch::Sender<Option<NodeRole>>,
     link: watch::Sender<ConnectionState>,
     reports: Arc<Reports>,
-    /// The inventory that the managers have.
+    /// Volume inventory last reported to the managers.
     reported_volumes: tokio::sync::Mutex<Option<Inventory>>,
     disk: Arc<tokio::sync::Mutex<disk::Disk>>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
-/// An assignment as it arrived.
+/// An assignment together with its store index.
 #[derive(Debug, Clone)]
 pub struct ReceivedAssignment {
-    /// The assignment.
+    /// Tasks and related objects assigned to this node.
     pub assignment: Assignment,
-    /// Index of the state that it was made from; 0 if it comes from the agent's file.
+    /// Store index at which the assignment was computed, or 0 if it was loaded from disk.
     pub index: u64,
 }
 
-/// Whether the agent is connected to the managers.
+/// State of the agent's connection to the managers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum ConnectionState {
-    /// Not yet since its start.
+    /// The agent has not connected since it started.
     #[default]
     Never,
-    /// It is connected.
+    /// The agent has a session with the leader.
     Up,
-    /// It is not connected, for this reason.
+    /// The agent is disconnected for the given reason.
     Down(String),
-    /// The managers do not accept this node, for this reason.
+    /// The managers rejected this node for the given reason.
     Refused(String),
 }
 
 impl Agent {
-    /// Starts the agent with the data on disk, without waiting for a manager.
+    /// Starts the agent from its persisted state, without waiting for a manager.
     pub async fn start(config: AgentConfig) -> Result<Self> {
         let (dir, keystore) = (config.dir.clone(), config.keystore.clone());
         let saved = gantry_task::spawn_blocking(move || disk::load(&dir, &keystore))
             .await
-            .map_err(|e| Error::from_cause("read the agent's file", &e))??;
+            .map_err(|e| Error::from_cause("read the agent state file", &e))??;
         let shared = Shared {
             assignment: watch::Sender::new(saved.as_ref().map(|saved| {
                 Arc::new(ReceivedAssignment { assignment: saved.assignment.clone(), index: 0 })
@@ -159,7 +161,7 @@ impl Agent {
         Ok(agent)
     }
 
-    /// The role that the managers want for this node, once they have said so.
+    /// Subscribes to this node's desired role, which is `None` until the managers send it.
     pub fn wanted_role(&self) -> watch::Receiver<Option<NodeRole>> {
         self.shared.role.subscribe()
     }
@@ -169,22 +171,22 @@ impl Agent {
         disk::save(self).await
     }
 
-    /// Whether the agent is connected to the managers.
+    /// Subscribes to the state of the connection to the managers.
     pub fn link(&self) -> watch::Receiver<ConnectionState> {
         self.shared.link.subscribe()
     }
 
-    /// The last assignment, also from before a restart.
+    /// Subscribes to the latest assignment, which may have been persisted before a restart.
     pub fn assignment(&self) -> watch::Receiver<Option<Arc<ReceivedAssignment>>> {
         self.shared.assignment.subscribe()
     }
 
-    /// Managers that this node knows.
+    /// Returns the client for RPCs to the leader.
     pub fn calls(&self) -> &LeaderClient {
         &self.shared.config.calls
     }
 
-    /// The attachments of this node's containers to cluster networks, without those that are being removed.
+    /// Returns the cluster network attachments of local containers, excluding those being removed.
     pub fn attachments(&self) -> Vec<Attachment> {
         let received = self.shared.assignment.borrow().clone();
         let Some(assignment) = received.as_ref().map(|received| &received.assignment) else {
@@ -209,16 +211,17 @@ impl Agent {
         self.shared.tasks.wait().await;
     }
 
-    /// Stops the agent for good, and removes its tasks and networks. Tells the leader if it can.
+    /// Stops the agent permanently and removes its tasks and networks. If `tell` is set, tries to notify the
+    /// leader first.
     pub async fn leave(&self, tell: bool) {
         if tell {
             let told = self
                 .calls()
                 .call(|channel| async move { DispatcherClient::new(channel).leave(Empty {}).await });
             match tokio::time::timeout(Duration::from_secs(3), told).await {
-                // In this time the other nodes stop sending requests here, before the tasks end.
+                // Give other nodes time to stop routing traffic here before the tasks stop.
                 Ok(Ok(_)) => tokio::time::sleep(runner::MIN_DRAIN_DELAY).await,
-                _ => tracing::warn!("no manager could be told that this node leaves the swarm"),
+                _ => tracing::warn!("failed to notify a manager that this node is leaving the swarm"),
             }
         }
         self.shutdown().await;
@@ -231,7 +234,7 @@ impl Agent {
         let container_id = request.container_id.clone();
         let reply = self.attach_call(&AttachCall::Attach(request)).await?;
         let Reply::Attached { task, network } = reply else {
-            return Err(Error::internal("the leader answered something else than an attachment"));
+            return Err(Error::internal("unexpected response from the leader to a network attach request"));
         };
         let mut applied = self.shared.applied.subscribe();
         let arrived = async { applied.wait_for(|tasks| tasks.contains(&task.id)).await.is_ok() };
@@ -239,7 +242,7 @@ impl Agent {
         if !here {
             self.detach(task.id.clone()).await.ok();
             return Err(Error::unavailable(format!(
-                "network {} was not made on this node in time: no assignment of the leader arrived",
+                "timed out creating network {} on this node: no assignment received from the leader",
                 network.spec.name
             )));
         }
@@ -252,7 +255,8 @@ impl Agent {
     }
 
     async fn attach_call(&self, call: &AttachCall) -> Result<Reply> {
-        let data = serde_json::to_vec(call).map_err(|e| Error::from_cause("ask for a network", &e))?;
+        let data = serde_json::to_vec(call)
+            .map_err(|e| Error::from_cause("encode the network attachment request", &e))?;
         let begun = Instant::now();
         let ask = async || loop {
             let asked = self.calls().call(|channel| {
@@ -260,8 +264,8 @@ impl Agent {
                 async move { DispatcherClient::new(channel).attach(Payload { data }).await }
             });
             match asked.await {
-                // The managers may be electing a leader. A repeated request for the same container returns
-                // the same attachment.
+                // An election may be in progress. Retrying is safe because the request is idempotent per
+                // container.
                 Err(error) if error.kind == ErrorKind::Unavailable && begun.elapsed() < ELECTION_TIMEOUT => {
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
@@ -270,7 +274,7 @@ impl Agent {
         };
         let reply = tokio::time::timeout(ATTACH_TIMEOUT, ask()).await.map_err(|_| Error::no_leader())??;
         crate::json::from_slice(&reply.into_inner().data)
-            .map_err(|e| Error::from_cause("read the leader's answer", &e))
+            .map_err(|e| Error::from_cause("decode the leader's response", &e))
     }
 }
 

@@ -1,5 +1,5 @@
-//! The assignment of one node as a manager sends it. The first message has all of it, and later ones
-//! only the changes.
+//! Per-node assignments as sent by the leader. The first message of a session is complete, and later ones are
+//! deltas.
 
 mod change;
 
@@ -11,11 +11,11 @@ use gantry_planner::{AffectedNodes, Assigner, Assignment, Revision, State};
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
 
-/// An assignment, and what identifies it.
+/// An assignment and its revision.
 type RevisedAssignment = (Revision, Assignment);
 
-/// Makes the assignments of all nodes. Common parts are made once, and a node's assignment only if it may
-/// have changed.
+/// Computes assignments for all nodes. Shared parts are computed once, and a node's assignment only when it
+/// may have changed.
 #[derive(Default)]
 pub struct Assignments {
     assigner: Mutex<Option<Assigner>>,
@@ -26,8 +26,8 @@ impl Assignments {
         self.assigner.lock()
     }
 
-    /// Moves on to a state, unless it has a newer one. `tell` gets the index of the present state and the nodes that the step
-    /// concerns, before anybody sees it.
+    /// Advances to `state` unless the current state is newer. Calls `tell` with the resulting index and the
+    /// affected nodes before the state becomes visible to other callers.
     pub fn advance(&self, state: &Arc<State>, tell: impl FnOnce(u64, AffectedNodes)) {
         let mut assigner = self.lock();
         let concerned = assigner.as_mut().map_or(AffectedNodes::All, |assigner| assigner.advance(state));
@@ -35,8 +35,8 @@ impl Assignments {
         tell(assigner.state().index(), concerned);
     }
 
-    /// The present state, and a node's assignment in it unless the node knows that already. `None` if this manager does not
-    /// lead any more.
+    /// Returns the current state and, if its revision differs from `known`, the node's assignment. Returns
+    /// `None` if this manager is no longer the leader.
     pub fn for_node(
         &self,
         node: &NodeId,
@@ -49,13 +49,13 @@ impl Assignments {
         Some((Arc::clone(assigner.state()), news))
     }
 
-    /// Forgets the state, because this manager no longer leads.
+    /// Drops the cached state after this manager loses leadership.
     pub fn clear(&self) {
         *self.lock() = None;
     }
 }
 
-/// Whether a task that accepts requests is told to stop.
+/// Returns whether a running task has been asked to stop.
 pub fn stops_serving(task: &Task) -> bool {
     task.status.state == TaskState::Running && task.desired_state > TaskState::Complete
 }

@@ -1,9 +1,9 @@
-//! The [`Backend`] trait, which the embedded Raft ([`crate::raft`]) and etcd ([`crate::etcd`]) implement, and the types
-//! that both use. [`crate::store`] chooses between them.
+//! The [`Backend`] trait and the types shared by its two implementations, embedded Raft ([`crate::raft`]) and
+//! etcd ([`crate::etcd`]). [`crate::store`] selects one.
 //!
-//! A cluster's state can go on in another store: after a move, a repair or a restore. Each store is a *generation*. It begins
-//! with a [`Seed`], and its number is the index of that. Managers of different generations do not work together, and the one
-//! with the lower number follows the other.
+//! A store move, repair or restore continues the cluster state in a new store, called a *generation*. Each
+//! generation starts from a [`Seed`] and is numbered by the seed's index. Managers in different generations
+//! do not replicate to each other; the one in the older generation switches to the newer one.
 
 pub mod key;
 
@@ -23,24 +23,24 @@ use std::time::Duration;
 use std::{fmt, io};
 use tokio::sync::watch;
 
-/// The entry of the cluster's record that names the generation to which the state has moved.
+/// Key in the cluster record that holds the generation to which the state was moved.
 pub const MOVED_TO: &str = "store/moved-to";
 
-/// A batch of changes, and the time of the leader that proposed it. Clones share the changes.
+/// A batch of changes, timestamped by the leader that proposed it. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Command {
     /// The time on the leader's clock.
     pub at: Timestamp,
-    /// The changes. All of them are applied, or none.
+    /// Changes to apply atomically.
     #[serde(with = "shared")]
     pub changes: Arc<Vec<Change>>,
-    /// The batch is refused unless it directly follows the one with this index.
+    /// If set, the batch is rejected unless the state is at exactly this index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<u64>,
 }
 
 impl Command {
-    /// Applies the batch as a whole, or not at all.
+    /// Applies the batch atomically.
     pub fn apply(&self, state: &mut State, index: u64) -> Result<(), RejectedBatch> {
         if self.after.is_some_and(|after| after != state.index()) {
             return Err(RejectedBatch { which: 0, reason: ChangeError::OutOfSequence(ObjectRef::Cluster) });
@@ -56,7 +56,7 @@ impl fmt::Display for Command {
 }
 
 mod shared {
-    //! Writes a shared list to JSON like a normal list.
+    //! Serializes an `Arc<Vec<Change>>` as a plain list.
     use gantry_planner::change::Change;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
     use std::sync::Arc;
@@ -70,16 +70,16 @@ mod shared {
     }
 }
 
-/// Why changes were not written to the store.
+/// Error returned when a batch cannot be written to the store.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ProposeError {
-    /// The state has changed meanwhile, or a name is taken.
-    #[error("the batch was refused")]
+    /// The state changed concurrently, or a name is already in use.
+    #[error("the batch was rejected")]
     Refused(#[source] RejectedBatch),
-    /// There is no leader, or no majority. The batch may still be committed later.
-    #[error("the swarm has no leader here")]
+    /// There is no leader or no quorum. The batch may still be committed later.
+    #[error("no swarm leader is available")]
     NoLeader,
-    /// The store takes no writes.
+    /// The store is not accepting writes.
     #[error("{0}")]
     Failed(String),
 }
@@ -100,70 +100,71 @@ impl From<ProposeError> for Error {
     }
 }
 
-/// Where a manager stands in the store's log.
+/// A manager's position in the store's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogState {
-    /// Whether it leads.
+    /// Whether this manager is the leader.
     pub leads: bool,
-    /// Number of the election.
+    /// Current election term.
     pub term: u64,
-    /// The newest entry of its log.
+    /// Index of the last log entry.
     pub last: u64,
-    /// The newest entry that it has applied.
+    /// Index of the last applied entry.
     pub applied: u64,
 }
 
-/// How much a manager knows. Of two managers, the one with the greater value knows more.
+/// How up to date a manager's log is. A greater value is more up to date.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogProgress {
-    /// Raft's term of the newest entry; 0 with etcd.
+    /// Raft term of the last entry, or 0 with etcd.
     pub term: u64,
-    /// Index of that entry.
+    /// Index of the last entry.
     pub index: u64,
-    /// Whether the manager still knows all that it has acknowledged.
+    /// Whether the manager still has every entry that it acknowledged.
     pub whole: bool,
 }
 
-/// The addresses of the managers that take part in a store.
+/// Addresses of a store's members, by node ID.
 pub type Members = BTreeMap<NodeId, String>;
 
-/// What a generation begins with.
+/// Initial contents of a generation.
 #[derive(Clone)]
 pub struct Seed {
-    /// The state. Its index is the number of the generation.
+    /// Initial state, whose index is the generation number.
     pub state: State,
-    /// The first members.
+    /// Initial members.
     pub members: Members,
 }
 
 impl Seed {
-    /// The beginning of a new generation. Its number is at least the time in milliseconds, so that indexes do not go back when
-    /// an old state is restored.
+    /// Creates the seed for a new generation. The generation number is at least the Unix time in
+    /// milliseconds, so indexes keep increasing when an old state is restored.
     pub fn next(state: &State, members: Members, present: u64) -> Self {
         let now = Timestamp::now().as_millisecond().unsigned_abs();
         let earliest = now.max(state.index().max(present).max(moved_to(state)) + 1);
-        // Two managers may each begin one alone, in the same millisecond. Each has its own remainder, so the numbers differ.
+        // Two managers may independently start a generation in the same millisecond. Offsetting by rank keeps
+        // their numbers distinct.
         let managers = || state.nodes().iter().filter(|node| node.spec.role == NodeRole::Manager);
         let rank = managers().filter(|node| members.keys().all(|member| node.id < *member)).count();
         let generation = earliest.next_multiple_of(managers().count().max(1) as u64) + rank as u64;
         Self::new(state, members, generation)
     }
 
-    /// The beginning of the generation with this number.
+    /// Creates the seed for the given generation.
     pub fn new(state: &State, members: Members, generation: u64) -> Self {
         let mut state = state.clone();
-        // An empty batch is never refused.
+        // An empty batch is never rejected.
         drop(state.apply(generation, Timestamp::UNIX_EPOCH, &[]));
         Self { state, members }
     }
 }
 
-/// The generation to which a state was last moved; 0 if it never was.
+/// Returns the generation to which `state` was last moved, or 0 if it was never moved.
 pub fn moved_to(state: &State) -> u64 {
     state.cluster().and_then(|record| record.secrets.other.get(MOVED_TO)?.parse().ok()).unwrap_or(0)
 }
 
-/// The digest of all objects of a state. Blocks.
+/// Computes the SHA-256 digest of all objects in `state`. Blocks the calling thread.
 pub fn digest(state: &State) -> Result<String> {
     struct HashWriter(Sha256);
     impl io::Write for HashWriter {
@@ -177,67 +178,69 @@ pub fn digest(state: &State) -> Result<String> {
     }
     let mut hashing = HashWriter(Sha256::new());
     serde_json::to_writer(io::BufWriter::new(&mut hashing), state)
-        .map_err(|e| Error::from_cause("digest the state", &e))?;
+        .map_err(|e| Error::from_cause("hash the state", &e))?;
     Ok(hashing.0.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// Runs work that blocks.
+/// Runs `work` on the blocking thread pool.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    gantry_task::spawn_blocking(work).await.map_err(|e| Error::from_cause("work on the swarm's state", &e))?
+    gantry_task::spawn_blocking(work)
+        .await
+        .map_err(|e| Error::from_cause("run a blocking swarm state operation", &e))?
 }
 
-/// What keeps the log of a cluster, and decides which manager leads.
+/// A store backend, which provides the replicated log and leader election.
 #[tonic::async_trait]
 pub trait Backend: Any + Send + Sync {
-    /// Writes a batch. Only the leader can do it. Returns the index at which it is visible.
+    /// Appends a batch and returns the index at which it becomes visible. Leader only.
     async fn append(&self, command: Command) -> Result<u64, ProposeError>;
-    /// The state that this node knows.
+    /// Returns the local copy of the state.
     fn read(&self) -> Arc<State>;
-    /// Follows the index of the last applied entry.
+    /// Subscribes to the index of the last applied entry.
     fn watch(&self) -> watch::Receiver<u64>;
-    /// Checks that this node is elected, and waits until it has applied every acknowledged write.
+    /// Confirms that this node is the leader and waits until it has applied every acknowledged write.
     async fn barrier(&self) -> Result<()>;
-    /// Whether this node has applied all that it has.
+    /// Returns whether this node has applied its entire log.
     fn is_settled(&self) -> bool;
-    /// Where this node stands.
+    /// Returns this node's position in the log.
     fn log_state(&self) -> LogState;
 
-    /// The manager that is elected, if that is recent enough to rely on.
+    /// Returns the elected leader, unless that information is too stale to rely on.
     fn elected(&self) -> Option<NodeId>;
-    /// The time since the last sign of a leader.
+    /// Returns the time since the last contact with a leader.
     fn leaderless(&self) -> Duration;
-    /// Leaves the leadership to another manager.
+    /// Transfers leadership to another manager.
     async fn hand_over(&self) -> Result<()>;
 
-    /// The managers that take part, with those that are still catching up.
+    /// Returns all members, including those still catching up.
     fn members(&self) -> Vec<RemoteManager>;
-    /// Members that may lead.
+    /// Returns the members that are eligible for leadership.
     fn voters(&self) -> BTreeSet<NodeId>;
-    /// Members that answer, and this node itself. Only the leader is sure to know them.
+    /// Returns the reachable members, including this node. Only reliable on the leader.
     fn reachable(&self) -> BTreeSet<NodeId>;
-    /// Whether the others can go on without this member. Only the leader knows.
+    /// Returns whether the store stays available without member `id`. Only reliable on the leader.
     fn can_lose(&self, id: &NodeId) -> bool;
-    /// Adds a manager. Only the leader can do it. For `incarnation`, see [`crate::raft::rejoin_guard`].
+    /// Adds a manager. Leader only. See [`crate::raft::rejoin_guard`] for `incarnation`.
     async fn add_member(&self, id: NodeId, addr: String, incarnation: String) -> Result<()>;
-    /// Removes a manager other than the leader. Only the leader can do it.
+    /// Removes a manager other than the leader. Leader only.
     async fn remove_member(&self, id: &NodeId) -> Result<()>;
 
-    /// What the store waits for, if something is wrong with it that goes away without a restart.
+    /// Describes the current store problem, if there is one that can clear without a restart.
     fn problem(&self) -> Option<String> {
         None
     }
-    /// Why the backend has stopped by itself, if it has. For example, its log could not be written.
+    /// Returns the reason if the backend stopped unexpectedly, for example after a failed log write.
     fn stopped(&self) -> Option<String> {
         None
     }
-    /// The generation that has replaced this one, if the backend was told so outside its log.
+    /// Returns the generation that superseded this one, if the backend learned of it outside the log.
     fn successor(&self) -> Option<u64> {
         None
     }
-    /// How much this node knows, committed or not.
+    /// Returns this node's log progress, including uncommitted entries.
     fn log_progress(&self) -> LogProgress;
-    /// The state with all of that, for a repair.
+    /// Returns the state including uncommitted entries, for use in a repair.
     fn newest(&self) -> State;
-    /// Stops taking part. The files may be removed afterwards.
+    /// Stops the backend. Its files can be removed afterward.
     async fn shutdown(&self);
 }

@@ -1,4 +1,5 @@
-//! The clocks of other nodes, as the leader hears them. [`gantry_planner::clock`] makes the cluster's time of them.
+//! Clock readings that nodes report to the leader. [`gantry_planner::clock`] derives the cluster time from
+//! them.
 
 use gantry_model::id::NodeId;
 use jiff::Timestamp;
@@ -6,7 +7,8 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::time::Instant;
 
-/// What each node's clock showed, and when. So the readings stay true when somebody sets this node's clock.
+/// Each node's last clock reading and its monotonic arrival time, so readings stay valid if the local clock
+/// is stepped.
 #[derive(Debug, Default)]
 pub struct Clocks(Mutex<HashMap<NodeId, (Timestamp, Instant)>>);
 
@@ -15,18 +17,18 @@ impl Clocks {
         self.0.lock()
     }
 
-    /// Notes what a node's clock shows now.
+    /// Records a node's current clock reading.
     pub fn record(&self, node: &NodeId, time: Timestamp) {
         self.lock().insert(node.clone(), (time, Instant::now()));
     }
 
-    /// By how many milliseconds a node's clock is ahead of this one's.
+    /// Returns how many milliseconds a node's clock is ahead of the local clock.
     pub fn ahead(&self, node: &NodeId) -> Option<i64> {
         let (time, heard) = *self.lock().get(node)?;
         Some(time.checked_add(heard.elapsed()).ok()?.as_millisecond() - Timestamp::now().as_millisecond())
     }
 
-    /// Forgets all readings, because this manager no longer leads.
+    /// Drops all readings after this manager loses leadership.
     pub fn clear(&self) {
         self.lock().clear();
     }

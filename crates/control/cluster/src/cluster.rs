@@ -1,4 +1,4 @@
-//! The handle that the HTTP daemon uses for the cluster, whether this node is part of one or not.
+//! The daemon's handle to the cluster, which exists whether or not this node is a member.
 
 pub mod lifecycle;
 mod rbac;
@@ -24,11 +24,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// This node's part in a cluster. Clones are handles to the same object.
+/// Handle for managing this node's cluster membership and for reading and writing cluster state. Clones share
+/// the same state.
 #[derive(Clone)]
 pub struct Cluster {
     shared: Arc<Shared>,
-    /// The span for which this handle writes; empty if nobody collects traces.
+    /// Trace context attached to writes through this handle. Empty if tracing is disabled.
     trace: String,
 }
 
@@ -36,25 +37,25 @@ struct Shared {
     config: ClusterConfig,
     layout: Layout,
     membership: RwLock<Membership>,
-    /// Held by init, join, leave and shutdown, which exclude one another.
+    /// Serializes init, join, leave and shutdown.
     changing: tokio::sync::Mutex<()>,
     events: tokio::sync::broadcast::Sender<ClusterEvent>,
     stop: CancellationToken,
     policy: rbac::PolicyCache,
 }
 
-/// This node's relation to a cluster.
+/// This node's cluster membership state.
 #[derive(Clone)]
 enum Membership {
-    /// It is not part of a cluster.
+    /// Not a member of any cluster.
     Outside,
-    /// It is joining one.
+    /// Joining a cluster.
     Joining,
-    /// It is part of a cluster, but could not start its part for this reason. It tries again.
+    /// A member that failed to start for the given reason and is retrying.
     Failing(String),
-    /// It is part of a cluster, but needs the unlock key to start.
+    /// A member that needs the unlock key to start.
     Locked(Settings),
-    /// It is part of a cluster.
+    /// An active member.
     Inside(Node),
 }
 
@@ -73,12 +74,12 @@ impl Cluster {
             Membership::Outside | Membership::Joining => Err(Error::not_in_swarm()),
             Membership::Locked(_) => Err(Error::locked()),
             Membership::Failing(reason) => {
-                Err(Error::unavailable(format!("this node's part in the swarm does not start: {reason}")))
+                Err(Error::unavailable(format!("swarm mode failed to start on this node: {reason}")))
             }
         }
     }
 
-    /// The manager of a cluster that other nodes can join.
+    /// Returns the local manager, unless the cluster is in single-node mode.
     fn shared_manager(&self) -> Result<Manager> {
         match self.inside()?.settings().is_single_node() {
             true => Err(Error::not_in_swarm()),
@@ -94,19 +95,23 @@ impl Cluster {
         }
     }
 
-    /// The complete state, with every write that was acknowledged before this call. While there are too few
-    /// managers for a leader, it is the state that this manager knows. The daemon uses it for filters and
-    /// joins.
+    /// Returns the cluster state, including every write acknowledged before this call.
+    ///
+    /// Without quorum, returns this manager's local copy. The daemon uses the state for filters and joins.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not an active manager or cannot catch up with the leader.
     pub async fn state(&self) -> Result<Arc<State>> {
         self.manager()?.current_state().await
     }
 
-    /// Returns the services, jobs and releases that need these images, volumes and networks (`node/NAME`) of this node.
-    /// Any node may ask.
+    /// Returns the services, jobs and releases that use the given local images, volumes and networks
+    /// (`node/NAME`). Works on any node.
     ///
     /// # Errors
     ///
-    /// Fails if this node is in a cluster and no manager answers.
+    /// Fails if this node is in a cluster and no manager responds.
     pub async fn users_of(&self, names: &BTreeSet<String>) -> Result<Descriptions> {
         if names.is_empty() || matches!(self.membership(), Membership::Outside) {
             return Ok(Descriptions::new());
@@ -121,12 +126,14 @@ impl Cluster {
         }
     }
 
-    /// Asks for permission to remove volumes of this node, and returns the users of those that must stay. The managers
-    /// remove the records of the others, so that a new volume with the same name can start empty.
+    /// Requests permission to remove local volumes, and returns the users of those that must be kept.
+    ///
+    /// The managers delete the records of the remaining volumes, so a new volume with the same name can start
+    /// empty.
     ///
     /// # Errors
     ///
-    /// Fails if this node is in a cluster and the leader does not answer.
+    /// Fails if this node is in a cluster and the leader does not respond.
     pub async fn release_volumes(&self, names: &BTreeSet<String>, scope: Scope) -> Result<Descriptions> {
         if names.is_empty() || matches!(self.membership(), Membership::Outside) {
             return Ok(Descriptions::new());
@@ -134,8 +141,8 @@ impl Cluster {
         self.inside()?.agent().release_volumes(names, scope).await
     }
 
-    /// Tells the managers of a new volume now, so that a service that is created next finds it. If they do not answer
-    /// within a second, the agent tells them later.
+    /// Reports the volume inventory immediately, so that a service created next sees a new volume. Waits up
+    /// to one second, after which the agent reports it in the background.
     pub async fn report_volumes(&self) {
         if let Ok(node) = self.inside() {
             drop(
@@ -144,56 +151,57 @@ impl Cluster {
         }
     }
 
-    /// Returns the source of the images that only the managers have.
+    /// Returns a client for fetching images that only the managers have.
     ///
     /// # Errors
     ///
-    /// Fails if this node is in no cluster.
+    /// Fails if this node is not an active cluster member.
     pub fn image_source(&self) -> Result<ImageSource> {
         Ok(ImageSource::new(self.inside()?.agent().calls().clone()))
     }
 
-    /// The state as this manager knows it. It may be old, but nobody waits for it.
+    /// Returns the local, possibly stale state without waiting, or `None` if this node is not an active
+    /// manager.
     pub fn known_state(&self) -> Option<Arc<State>> {
         self.manager().ok().map(|manager| manager.store.read())
     }
 
-    /// The cluster's time on a manager, and this node's on others.
+    /// Returns the cluster time on a manager, and the local time on other nodes.
     pub fn now(&self) -> jiff::Timestamp {
         self.manager().map_or_else(|_| jiff::Timestamp::now(), |manager| manager.store.now())
     }
 
-    /// Where this manager stands in the store's log; `None` on other nodes.
+    /// Returns this manager's position in the store's log, or `None` on other nodes.
     pub fn log_state(&self) -> Option<LogState> {
         self.manager().ok().map(|manager| manager.store.log_state())
     }
 
-    /// Whether this node is the leader of the managers.
+    /// Returns whether this node is the leader.
     pub fn is_leader(&self) -> bool {
         self.log_state().is_some_and(|log| log.leads)
     }
 
-    /// Whether this node is a manager, and knows of a leader.
+    /// Returns whether this node is a manager with a known leader.
     pub fn has_leader(&self) -> bool {
         self.manager().is_ok_and(|manager| manager.store.leader().is_some())
     }
 
-    /// The controllers that run while this node is the leader.
+    /// Returns the controllers that run while this node is the leader.
     pub fn controllers(&self) -> &crate::controller::Controllers {
         &self.shared.config.controllers
     }
 
-    /// Whether this node is in no cluster, not even one of its own.
+    /// Returns whether this node is outside any cluster, including a single-node one.
     pub fn is_inactive(&self) -> bool {
         matches!(self.membership(), Membership::Outside)
     }
 
-    /// Follows changes to services, nodes, networks, secrets and configs while this node is a manager.
+    /// Subscribes to service, node, network, secret and config events. Only managers emit them.
     pub fn subscribe(&self) -> tokio::sync::broadcast::Receiver<ClusterEvent> {
         self.shared.events.subscribe()
     }
 
-    /// This node's data for the `Swarm` section of `docker info`.
+    /// Returns the data for the `Swarm` section of `docker info`.
     pub fn info(&self) -> LocalInfo {
         let node = match self.membership() {
             Membership::Outside => return LocalInfo::default(),
@@ -248,7 +256,7 @@ mod tests {
     use crate::request::AttachRequest;
     use gantry_model::network::NetworkSpec;
 
-    /// This compiles only if the daemon can hold these futures in its tasks.
+    /// Asserts at compile time that these futures are `Send`.
     #[allow(dead_code)]
     fn futures_can_move_between_threads(cluster: &Cluster) {
         fn send<T: Send>(_: T) {}

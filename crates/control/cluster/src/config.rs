@@ -1,4 +1,4 @@
-//! The daemon's settings for the cluster, and the cluster's information about this node for the daemon.
+//! Cluster configuration supplied by the daemon, and local node status reported back to it.
 
 pub(crate) mod store_spec;
 
@@ -9,7 +9,8 @@ use gantry_model::swarm::{Cluster as ClusterObject, JoinTokens, SwarmSpec};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Managers also keep the log in memory. This much is acceptable on a small machine.
+/// Default log size that triggers a snapshot. Managers also hold the log in memory, so it is sized for small
+/// machines.
 const SNAPSHOT_BYTES: usize = 16 << 20;
 
 /// Timeouts and intervals. The default is for real networks; tests use [`Timing::fast`].
@@ -17,20 +18,21 @@ const SNAPSHOT_BYTES: usize = 16 << 20;
 pub struct Timing {
     /// Interval of the Raft leader's heartbeats.
     pub raft_heartbeat: Duration,
-    /// A follower stands for election when it has heard nothing for two to three times this long.
+    /// Base election timeout. A follower starts an election after two to three times this duration without
+    /// leader contact.
     pub election: Duration,
-    /// Interval of the agents' heartbeats; `None`: the cluster's specification decides (5 s).
+    /// Agent heartbeat interval. `None` uses the swarm spec (default 5 s).
     pub agent_heartbeat: Option<Duration>,
-    /// How long a write waits for a leader and a majority.
+    /// How long a write waits for a leader and quorum.
     pub write_timeout: Duration,
-    /// Changes within this time are sent to a node together.
+    /// Window in which changes are batched into one message to a node.
     pub debounce: Duration,
-    /// Lifetime of a certificate; `None`: the cluster's specification decides (90 days).
+    /// Node certificate lifetime. `None` uses the swarm spec (default 90 days).
     pub certificate_validity: Option<Duration>,
     /// Log entries between snapshots.
     pub snapshot_every: u64,
-    /// A snapshot is made earlier if the log entries since the last one have this many bytes. An entry is as
-    /// large as its specifications.
+    /// Bytes logged since the last snapshot that trigger an early snapshot. Entries embed specs, so their
+    /// size varies.
     pub snapshot_bytes: usize,
 }
 
@@ -50,7 +52,7 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// Short times, for tests on one machine.
+    /// Returns short timeouts for single-machine tests.
     pub fn fast() -> Self {
         Self {
             raft_heartbeat: Duration::from_millis(100),
@@ -68,57 +70,59 @@ impl Timing {
 /// The default port for connections between nodes.
 pub const DEFAULT_PORT: u16 = 2377;
 
-/// The request to make a new cluster with this node as its only manager.
+/// Request to create a cluster with this node as its only manager.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct InitRequest {
-    /// `ip`, `ip:port` or empty (all addresses, port 2377). The daemon resolves interface names.
+    /// Listen address as `ip` or `ip:port`. Empty means all addresses on port 2377. The daemon resolves
+    /// interface names.
     pub listen_addr: String,
-    /// `ip`, `ip:port` or empty (the listening address, or the one from which this host reaches others).
+    /// Advertised address as `ip` or `ip:port`. Empty means the listen address or the host's outbound
+    /// address.
     pub advertise_addr: String,
-    /// `ip` or empty (the one of `advertise_addr`).
+    /// IP address for data path traffic. Empty means the IP of `advertise_addr`.
     pub data_path_addr: String,
-    /// Pools for overlay subnets; 10.0.0.0/8 if it is empty.
+    /// Address pools for overlay subnets. Empty means 10.0.0.0/8.
     pub default_addr_pool: Vec<String>,
-    /// Prefix length of those subnets; 0 means 24.
+    /// Prefix length of overlay subnets; 0 means 24.
     pub subnet_size: u32,
     /// VXLAN port; 0 means 4789.
     pub data_path_port: u32,
-    /// Whether to keep the state of a cluster that has lost its majority, with this node as its only manager.
+    /// Whether to recover from quorum loss by keeping the existing state with this node as the only manager.
     pub force_new_cluster: bool,
     /// Whether managers need an unlock key when they start.
     pub auto_lock_managers: bool,
-    /// The cluster's specification.
+    /// Initial swarm spec.
     pub spec: SwarmSpec,
     /// Whether this node accepts tasks.
     pub availability: Availability,
-    /// Who can join.
+    /// Whether other nodes can join.
     pub reach: ClusterMode,
-    /// Where the state is kept.
+    /// Store backend for the cluster state.
     pub store: StoreSpec,
 }
 
-/// Who can join a new cluster.
+/// Whether a new cluster accepts other nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ClusterMode {
-    /// Other nodes, by a port of this one.
+    /// The manager listens on a port, and other nodes can join.
     #[default]
     MultiNode,
-    /// Nobody. The cluster has no port, and needs no address. It lets a single machine run services.
+    /// The cluster has no port or address and cannot be joined. Lets a single machine run services.
     SingleNode,
 }
 
 /// The request to join an existing cluster.
 #[derive(Clone, Default, PartialEq)]
 pub struct JoinRequest {
-    /// Addresses of managers, each `host[:port]`. It is enough if one of them answers.
+    /// Manager addresses as `host[:port]`. Only one needs to be reachable.
     pub remote_addrs: Vec<String>,
     /// The join token, which identifies the cluster and the role.
     pub token: String,
-    /// As in [`InitRequest`].
+    /// Listen address, as in [`InitRequest::listen_addr`].
     pub listen_addr: String,
-    /// As in [`InitRequest`].
+    /// Advertised address, as in [`InitRequest::advertise_addr`].
     pub advertise_addr: String,
-    /// As in [`InitRequest`].
+    /// Data path address, as in [`InitRequest::data_path_addr`].
     pub data_path_addr: String,
     /// Whether this node accepts tasks.
     pub availability: Availability,
@@ -134,25 +138,25 @@ impl std::fmt::Debug for JoinRequest {
     }
 }
 
-/// Whether this node is part of a cluster.
+/// Swarm membership state of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LocalNodeState {
-    /// It is not.
+    /// The node is not in a cluster.
     #[default]
     Inactive,
-    /// It is joining, or has not found a manager since it started.
+    /// The node is joining, or has not reached a manager since it started.
     Pending,
-    /// It is.
+    /// The node is an active member.
     Active,
-    /// It is, but there is a problem; see the error.
+    /// The node is a member but has failed; see [`LocalInfo::error`].
     Error,
-    /// It is, but it needs the unlock key.
+    /// The node is a member and is waiting for the unlock key.
     Locked,
 }
 
 impl LocalNodeState {
-    /// The word in Docker's API.
+    /// Returns the state's name in the Docker API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Inactive => "inactive",
@@ -168,36 +172,35 @@ impl LocalNodeState {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RemoteManager {
-    /// Its id.
+    /// The manager's node ID.
     #[serde(rename = "NodeID")]
     pub node_id: NodeId,
-    /// `host:port`.
+    /// The manager's address as `host:port`.
     pub addr: String,
 }
 
 /// This node's data for the `Swarm` section of `docker info`.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct LocalInfo {
-    /// Its id; empty outside a cluster.
+    /// Node ID. Empty outside a cluster.
     pub node_id: NodeId,
-    /// Its advertised address without the port; empty outside a cluster.
+    /// Advertised address without the port. Empty outside a cluster.
     pub node_addr: String,
-    /// Whether it is part of a cluster.
+    /// Swarm membership state.
     pub local_node_state: LocalNodeState,
-    /// Whether it is a manager.
+    /// Whether this node is a manager.
     pub control_available: bool,
-    /// Whether this node is a cluster of its own, which no other node can join. For Docker's clients it is in no
-    /// swarm.
+    /// Whether this node is in single-node mode, which Docker clients see as not being in a swarm.
     pub alone: bool,
-    /// The problem, if there is one.
+    /// Current error message, or empty if there is none.
     pub error: String,
-    /// Managers.
+    /// Managers known to this node.
     pub remote_managers: Vec<RemoteManager>,
-    /// Number of nodes. Only managers know it.
+    /// Number of nodes in the cluster, or 0 on workers.
     pub nodes: u64,
-    /// Number of managers. Only managers know it.
+    /// Number of managers in the cluster, or 0 on workers.
     pub managers: u64,
-    /// The cluster. Only managers know it.
+    /// The cluster object, or `None` on workers.
     pub cluster: Option<ClusterObject>,
 }
 
@@ -213,22 +216,22 @@ impl LocalInfo {
     }
 }
 
-/// The cluster with its join tokens: `GET /swarm`.
+/// The cluster object and its join tokens, as returned by `GET /swarm`.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct SwarmInfo {
-    /// The cluster.
+    /// Cluster ID, spec and TLS information.
     pub cluster: ClusterObject,
-    /// The join tokens.
+    /// Worker and manager join tokens.
     pub join_tokens: JoinTokens,
 }
 
-/// Which secrets of the cluster to replace.
+/// Selects the cluster secrets to rotate.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rotate {
-    /// The workers' join token.
+    /// Whether to rotate the worker join token.
     pub worker_token: bool,
-    /// The managers' join token.
+    /// Whether to rotate the manager join token.
     pub manager_token: bool,
-    /// The unlock key.
+    /// Whether to rotate the manager unlock key.
     pub manager_unlock_key: bool,
 }

@@ -1,15 +1,16 @@
-//! Controllers: the loops that act for the leader, and the one driver that runs them.
+//! Controllers, the reconciliation loops that run on the leader, and their shared driver.
 //!
-//! The driver starts each controller when this manager becomes the leader, and drops it when the term ends, which
-//! cancels whatever it is waiting for. In between it repeats:
+//! The driver starts each controller when this manager becomes the leader and drops it when the term ends,
+//! canceling any pending work. In between, it repeats these steps:
 //!
-//! 1. [`Controller::observe`] gathers facts from outside the store.
-//! 2. [`Controller::plan`] decides, without I/O, from those facts, the state and the time.
-//! 3. The driver writes the planned changes. If the store refuses them, the effects are dropped.
-//! 4. [`Controller::apply`] carries out the planned effects.
-//! 5. If nothing was written, the driver waits for [`Controller::changed`] or for the planned time.
+//! 1. [`Controller::observe`] collects input from outside the store.
+//! 2. [`Controller::plan`] computes a step from that input, the state and the time, without I/O.
+//! 3. The driver writes the planned changes. If the store rejects them, the effects are dropped.
+//! 4. [`Controller::apply`] performs the planned effects.
+//! 5. If nothing was written, the driver waits for [`Controller::changed`] or the planned wakeup time.
 //!
-//! A controller takes no data from what woke it. It keeps in the store whatever the next leader needs.
+//! Controllers are level-triggered: a wakeup carries no data. Anything the next leader needs must be kept in
+//! the store.
 
 mod driver;
 mod tasks;
@@ -24,29 +25,30 @@ use gantry_planner::{Change, Plan, State};
 use jiff::Timestamp;
 use std::time::Duration;
 
-/// A loop that acts for the leader. See the [module documentation](self).
+/// A reconciliation loop that runs on the leader. See the [module documentation](self).
 pub trait Controller: Send + 'static {
-    /// The name in logs and alerts.
+    /// Controller name shown in logs and alerts.
     const NAME: &'static str;
-    /// Whether a plan can take milliseconds. Then it runs on a blocking thread, and less often in a busy cluster.
+    /// Whether planning can take milliseconds. If so, it runs on a blocking thread and is throttled in a busy
+    /// cluster.
     const IS_CPU_BOUND: bool = false;
-    /// Whether clients' writes wait while a plan is made and written. A plan needs this if it checks a rule that
-    /// spans several objects, such as a quota.
+    /// Whether to block client writes while a plan is computed and committed. Required for invariants that
+    /// span several objects, such as quotas.
     const IS_EXCLUSIVE: bool = false;
 
-    /// Facts from outside the store.
+    /// Input collected from outside the store.
     type Observation: Send + 'static;
-    /// Something to do outside the store.
+    /// A side effect outside the store.
     type Effect: Send + 'static;
 
-    /// Gathers facts. After an error, the driver tries again with a backoff.
+    /// Collects input for the next plan. The driver retries errors with backoff.
     fn observe(&mut self, term: &Term) -> impl Future<Output = Result<Self::Observation>> + Send;
 
-    /// Decides. `now` is the cluster's time.
+    /// Computes the next step without performing I/O. `now` is the cluster time.
     fn plan(&mut self, state: &State, observation: Self::Observation, now: Timestamp) -> Step<Self::Effect>;
 
-    /// Carries out the effects of a step, also if there are none. Slow ones belong in [`Tasks`]. After an error, the
-    /// driver plans again with a backoff.
+    /// Performs a step's effects, and is called even if there are none. Run slow effects in [`Tasks`]. After
+    /// an error, the driver replans with backoff.
     fn apply(
         &mut self,
         _term: &Term,
@@ -55,25 +57,25 @@ pub trait Controller: Send + 'static {
         async { Ok(()) }
     }
 
-    /// Returns when there may be something to do. The future may be dropped at any point.
+    /// Waits until there may be work to do. Must be cancel safe.
     fn changed(&mut self, store: &mut StoreWatch) -> impl Future<Output = ()> + Send {
         store.changed()
     }
 }
 
-/// A controller's decision.
+/// The result of one planning pass.
 #[derive(Debug)]
 pub struct Step<E> {
     /// Changes to the store.
     pub changes: Vec<Change>,
-    /// What to do once they are written.
+    /// Side effects to perform after the changes are committed.
     pub effects: Vec<E>,
-    /// When to plan again even if nothing changes, in the cluster's time.
+    /// Cluster time at which to replan even if nothing changes.
     pub wake_at: Option<Timestamp>,
 }
 
 impl<E> Step<E> {
-    /// A step with only effects, after which the controller plans again within `interval`.
+    /// Creates a step with no store changes that replans within `interval`.
     pub fn polling(effects: Vec<E>, now: Timestamp, interval: Duration) -> Self {
         Self { changes: Vec::new(), effects, wake_at: now.checked_add(interval).ok() }
     }

@@ -1,4 +1,4 @@
-//! The errors of the cluster: a kind that decides the HTTP status, and a sentence for the user.
+//! Cluster errors, consisting of a kind that maps to an HTTP status and a user-facing message.
 
 pub(crate) use gantry_model::error::chain;
 use gantry_model::format::FormatError;
@@ -14,13 +14,13 @@ pub enum ErrorKind {
     InvalidArgument,
     /// An object with that name exists (409).
     AlreadyExists,
-    /// Not possible in the present state (400, or 406 for nodes that already are in a swarm).
+    /// The operation is not allowed in the current state (400, or 406 for a node already in a swarm).
     FailedPrecondition,
     /// The object changed since the caller read it (500 in Docker's API).
     OutOfSequence,
-    /// No leader, no quorum, no connection (503).
+    /// There is no leader, quorum or connection (503).
     Unavailable,
-    /// The caller's certificate or token does not allow it (403).
+    /// The caller's certificate or token does not permit the operation (403).
     PermissionDenied,
     /// This node is not a manager (503).
     NotManager,
@@ -30,19 +30,20 @@ pub enum ErrorKind {
     AlreadyInSwarm,
     /// The request is understood, but not supported (501).
     Unsupported,
-    /// A problem of the node itself: disk, certificates (500).
+    /// A local failure, such as a disk or certificate error (500).
     Internal,
 }
 
-/// An error of the cluster.
+/// An error from a cluster operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[error("{message}")]
 pub struct Error {
-    /// The kind.
+    /// Error category, which determines the HTTP status.
     pub kind: ErrorKind,
-    /// The whole sentence, in Docker's words where Docker has a message for it.
+    /// Complete user-facing message. Matches Docker's wording where Docker has an equivalent.
     pub message: String,
-    /// Whether this is [`Error::no_leader`]. It is not a kind, because the previous release cannot parse new kinds.
+    /// Whether this is [`Error::no_leader`]. It is not a kind, because the previous release cannot parse new
+    /// kinds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_no_leader: bool,
 }
@@ -50,7 +51,7 @@ pub struct Error {
 /// The result type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// The message for a write while no leader has a majority.
+/// Docker's message for a write attempted without a leader or quorum.
 const NO_LEADER: &str = "rpc error: code = Unknown desc = The swarm does not have a leader. It's possible that too few \
 managers are online. Make sure more than half of the managers are online.";
 
@@ -77,64 +78,65 @@ impl Error {
     }
 
     constructors! {
-        /// The object does not exist.
+        /// Creates an error for an object that does not exist.
         not_found => NotFound,
-        /// The request is invalid.
+        /// Creates an error for an invalid request.
         invalid => InvalidArgument,
-        /// The name is taken.
+        /// Creates an error for a name that is already in use.
         exists => AlreadyExists,
-        /// Not possible in the present state.
+        /// Creates an error for an operation that the current state does not allow.
         precondition => FailedPrecondition,
-        /// Cannot be reached now.
+        /// Creates an error for a temporarily unreachable node or store.
         unavailable => Unavailable,
-        /// Not allowed.
+        /// Creates a permission error.
         denied => PermissionDenied,
-        /// Not supported.
+        /// Creates an error for an unsupported request.
         unsupported => Unsupported,
-        /// A problem of the node itself.
+        /// Creates an error for a local failure.
         internal => Internal,
     }
 
-    /// There is no leader with a majority.
+    /// Returns the error for a cluster without a leader or quorum.
     pub fn no_leader() -> Self {
         Self { is_no_leader: true, ..Self::unavailable(NO_LEADER) }
     }
 
-    /// Sets the field that the previous release does not send. It marks a missing leader only by the message.
+    /// Infers `is_no_leader` from the message, because the previous release does not send that field.
     pub(crate) fn upgraded(self) -> Self {
         Self { is_no_leader: self.is_no_leader || self.message == NO_LEADER, ..self }
     }
 
-    /// A worker got a request that only managers can answer.
+    /// Returns the error for a manager-only request sent to a worker.
     pub fn not_manager() -> Self {
         Self::new(ErrorKind::NotManager, NOT_MANAGER)
     }
 
-    /// A node outside any cluster got a request about the cluster.
+    /// Returns the error for a cluster request sent to a node outside any cluster.
     pub fn not_in_swarm() -> Self {
         Self::new(ErrorKind::NotInSwarm, NOT_IN_SWARM)
     }
 
-    /// A manager that waits for its unlock key got a request.
+    /// Returns the error for a request sent to a locked manager.
     pub fn locked() -> Self {
         Self::unavailable(LOCKED)
     }
 
-    /// A node in a cluster was told to join or make one.
+    /// Returns the error for an init or join on a node that is already in a cluster.
     pub fn already_in_swarm() -> Self {
         Self::new(
             ErrorKind::AlreadyInSwarm,
-            "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join another one.",
+            "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join \
+             another one.",
         )
     }
 
-    /// The object changed since the caller read it.
+    /// Returns the error for an update based on a stale object version.
     pub fn out_of_sequence() -> Self {
         Self::new(ErrorKind::OutOfSequence, "update out of sequence")
     }
 
-    /// The refusal of a write in Docker's wording. Docker's managers answer by gRPC, and clients compare the
-    /// whole text. The daemon itself reports missing objects, in plain words.
+    /// Adds the gRPC prefix that Docker's managers put on rejected writes, because clients compare the full
+    /// text. Not-found errors get no prefix, as Docker's daemon reports those itself.
     pub(crate) fn into_status(mut self) -> Self {
         let code = match self.kind {
             ErrorKind::InvalidArgument => "InvalidArgument",
@@ -147,8 +149,7 @@ impl Error {
         self
     }
 
-    /// A file of this node's part in its swarm cannot be read. The message says what the user can do if the
-    /// file is lost.
+    /// Creates an error for an unreadable swarm state file, with instructions for recovering from its loss.
     pub fn damaged(operation: impl std::fmt::Display, cause: &(dyn std::error::Error + 'static)) -> Self {
         let mut error = Self::from_cause(operation, cause);
         error.message.push_str(
@@ -158,8 +159,8 @@ impl Error {
         error
     }
 
-    /// A saved file cannot be read. A file of a newer program is not damaged, so the message names that
-    /// program instead.
+    /// Creates an error for a state file that cannot be decoded. A file from a newer release is reported as
+    /// such, not as corrupt.
     pub(crate) fn unreadable(operation: impl std::fmt::Display, cause: &FormatError) -> Self {
         match cause {
             FormatError::Newer(newer) => Self::from_cause(operation, newer),
@@ -167,7 +168,7 @@ impl Error {
         }
     }
 
-    /// A problem of the node itself, with the failed action and the whole chain of causes.
+    /// Creates an internal error from the failed operation and the full chain of causes.
     pub fn from_cause(operation: impl std::fmt::Display, cause: &(dyn std::error::Error + 'static)) -> Self {
         Self::internal(format!("{operation}: {}", chain(cause)))
     }

@@ -1,11 +1,14 @@
-//! etcd as the store. It holds the same log of batches as the embedded store, sealed, and a snapshot ([`tree`]). Every manager
-//! applies the log to its own replica in memory. The manager whose lease holds the leader's key may append.
+//! The etcd store backend.
 //!
-//! | task | what it does |
+//! etcd holds an encrypted snapshot and the same log of batches as the embedded store ([`tree`]). Every
+//! manager applies the log to an in-memory replica. Only the manager whose lease owns the leader key may
+//! append.
+//!
+//! | Task | Responsibility |
 //! |---|---|
-//! | [`log`] | reads and watches the log, appends proposals, writes snapshots |
-//! | [`lease`] | renews the lease, and stands for election |
-//! | [`copy`] | keeps a copy of the state on this node's disk |
+//! | [`log`] | Reads and watches the log, appends proposals, writes snapshots |
+//! | [`lease`] | Renews the lease and campaigns for leadership |
+//! | [`copy`] | Keeps a copy of the state on the local disk |
 
 mod client;
 pub mod copy;
@@ -38,61 +41,61 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tree::Marker;
 
-/// Messages of etcd, generated from `proto/etcd.proto`.
+/// etcd API messages, generated from `proto/etcd.proto`.
 #[allow(missing_docs, clippy::all)]
 mod proto {
     tonic::include_proto!("etcdserverpb");
 }
 
-/// etcd gives no shorter lease with its default settings.
+/// Shortest lease TTL that etcd grants with its default settings.
 const MIN_LEASE_TTL: Duration = Duration::from_secs(2);
-/// How long a manager that stops tries to give its lease back.
+/// Timeout for revoking the lease on shutdown.
 const LEASE_REVOKE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What a manager needs to use an etcd.
+/// Connection settings and encryption key for an etcd store.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Access {
-    /// Where it is, and who we are there.
+    /// Endpoints and credentials.
     pub spec: StoreSpec,
-    /// Seals the values.
+    /// Key that encrypts the stored values.
     pub key: StoreKey,
 }
 
-/// A manager's part in a store in etcd.
+/// A manager's etcd backend.
 pub struct Etcd {
     shared: Arc<Shared>,
     proposals: mpsc::UnboundedSender<Proposal>,
     tasks: TaskTracker,
 }
 
-/// What the tasks share.
+/// State shared by the backend's tasks.
 pub struct Shared {
     id: NodeId,
     tree: Tree,
     timing: Timing,
     view: RwLock<View>,
     applied: watch::Sender<u64>,
-    /// Wakes the lease's task.
+    /// Wakes the lease task.
     notify: Notify,
     stop: CancellationToken,
 }
 
-/// What this manager knows of etcd.
+/// This manager's view of the etcd store.
 struct View {
     replica: Replica,
     markers: BTreeMap<Marker, KeyValue>,
     lease: Option<Lease>,
-    /// Whether the replica matched etcd when that last answered.
+    /// Whether the replica matched etcd at the last response.
     is_sound: bool,
-    /// Whether it ever did. Until then it is only the copy from the disk.
+    /// Whether the replica has matched etcd since startup. Until then, it is only the on-disk copy.
     was_sound: bool,
-    /// The highest index that this manager had before its start. The copy may be older.
+    /// Highest index seen before startup. The on-disk copy may be older.
     seen: u64,
     /// Whether etcd has lost changes that this manager has seen.
     knows_more: bool,
-    /// When a leader was last seen; initially the time of the start.
+    /// When a leader was last seen. Initially the startup time.
     led: Instant,
-    /// Until when this manager leaves the leadership to others.
+    /// Time until which this manager does not campaign for leadership.
     resting: Instant,
     problems: BTreeMap<ProblemKind, String>,
 }
@@ -100,11 +103,11 @@ struct View {
 #[derive(Clone, Copy)]
 struct Lease {
     id: i64,
-    /// When the last renewal was sent. etcd counts from a later moment.
+    /// When the last renewal was sent. This is conservative because etcd starts the TTL later.
     since: Instant,
 }
 
-/// What can be in trouble. The first one explains the most.
+/// Backend activities that can fail, ordered from most to least informative.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ProblemKind {
     Reading,
@@ -128,14 +131,15 @@ impl View {
     fn problem(&self) -> Option<String> {
         if self.successor().is_some() {
             return Some(
-                "a repair or a restore has replaced this state: waiting for the manager that has made it"
+                "this state was superseded by a repair or restore: waiting for the manager that performed it"
                     .into(),
             );
         }
         self.problems.values().next().cloned().or_else(|| {
             let knowing = self.holder(&Marker::Halt)?;
             Some(format!(
-                "etcd has lost changes that manager {knowing} knows. Nothing is written until `gantry swarm repair` there"
+                "etcd has lost changes that manager {knowing} still has; writes are blocked until `gantry \
+                 swarm repair` is run on that manager"
             ))
         })
     }
@@ -157,7 +161,7 @@ impl Shared {
         self.applied.send_if_modified(|applied| std::mem::replace(applied, index) != index);
     }
 
-    /// Notes that a part is in trouble, or is not any more.
+    /// Records or clears the current error for `part`.
     fn report(&self, part: ProblemKind, error: Option<Error>) {
         let (was_well, is_well) = self.change(|view| {
             let was_well = view.problems.is_empty();
@@ -168,23 +172,27 @@ impl Shared {
             (was_well, view.problems.is_empty())
         });
         match error {
-            Some(error) if was_well => tracing::warn!(%error, "the store is in trouble; containers go on"),
-            None if is_well && !was_well => tracing::info!("the store works again"),
+            Some(error) if was_well => {
+                tracing::warn!(%error, "the store is unhealthy; containers keep running")
+            }
+            None if is_well && !was_well => tracing::info!("the store has recovered"),
             _ => {}
         }
     }
 
-    /// A leader that hears nothing gives up after the same time as with Raft, or at the end of etcd's shortest lease.
+    /// Returns the lease TTL: the time after which an isolated Raft leader steps down, but at least etcd's
+    /// minimum.
     fn lease_life(&self) -> Duration {
         (self.timing.election * 2).max(MIN_LEASE_TTL)
     }
 
-    /// The leader and its lease. A manager believes its notes only while its own lease lasts.
+    /// Returns the leader and its lease ID. Cached markers are only trusted while this manager's own lease is
+    /// valid.
     fn leadership(&self) -> Option<(NodeId, i64)> {
         let view = self.view();
         let own = view.lease.filter(|lease| lease.since.elapsed() < self.lease_life())?;
         let (leader, lease) = (view.holder(&Marker::Leader)?, view.markers.get(&Marker::Leader)?.lease);
-        // The key may be left from before this daemon's start.
+        // The key may be left over from before the daemon restarted.
         let is_valid = leader != self.id || (lease == own.id && view.may_lead(&self.id));
         (is_valid && view.is_sound && !view.markers.contains_key(&Marker::Halt)).then_some((leader, lease))
     }
@@ -199,7 +207,7 @@ impl Shared {
 }
 
 impl Etcd {
-    /// Takes part in a generation. Until etcd answers, the state is the copy in `dir`, if there is one.
+    /// Opens the given generation. Until etcd responds, serves the copy in `dir`, if any.
     pub async fn open(
         access: &Access,
         generation: u64,
@@ -246,9 +254,9 @@ impl Etcd {
         }
     }
 
-    /// The caller holds the manager's lock for the membership.
+    /// Updates the member list. The caller must hold the manager's membership lock.
     async fn change_members(&self, change: impl FnOnce(&mut Members)) -> Result<()> {
-        // A change that was not answered in time may still be on its way.
+        // Write a barrier first, because a change that timed out may still be in flight.
         self.write(Entry::Batch(Command {
             at: jiff::Timestamp::now(),
             changes: Arc::default(),
@@ -372,7 +380,7 @@ impl Backend for Etcd {
     async fn shutdown(&self) {
         self.shared.stop.cancel();
         self.tasks.wait().await;
-        // So another manager leads at once.
+        // Revoke the lease so that another manager can take over immediately.
         if let Some(lease) = self.shared.change(|view| view.lease.take()) {
             drop(tokio::time::timeout(LEASE_REVOKE_TIMEOUT, self.shared.tree.client.revoke(lease.id)).await);
         }

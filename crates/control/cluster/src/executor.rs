@@ -1,18 +1,18 @@
-//! The executor: the interface through which the cluster runs tasks on a node. `daemon` implements it over
+//! The interface through which the cluster runs tasks on a node. `gantry-executor` implements it on top of
 //! the engine.
 //!
-//! The agent owns the life cycle. For each assigned task it asks the executor for one [`TaskController`] and drives it:
+//! The agent owns the task lifecycle. It obtains one [`TaskController`] per assigned task and drives it:
 //!
 //! ```text
 //! adopt ─► prepare ─► (desired state ≥ running) start ─► wait ─► complete | failed
 //!             │                                    │        │
 //!             └ rejected                           └ failed └ desired state > running: stop ─► shutdown
-//! remove: when the managers no longer list the task, or want it removed
+//! remove: when the task is no longer assigned, or its desired state is remove
 //! ```
 //!
-//! The agent never calls two of `prepare`, `start` and `wait` of one task at the same time. It may drop their
-//! futures (to stop the task while its image is pulled). Then it calls `stop` or `remove`. It may call every
-//! method again after a restart of the daemon.
+//! A task's `prepare`, `start` and `wait` are never called concurrently. The agent may drop their futures,
+//! for example to stop a task during an image pull, and then calls `stop` or `remove`. Any method may be
+//! called again after a daemon restart.
 
 mod move_client;
 
@@ -49,36 +49,38 @@ use tokio::sync::watch;
 
 pub use tonic::async_trait;
 
-/// The node's side of the cluster: it runs tasks and makes networks.
+/// Runs tasks and sets up networks on the local node on behalf of the cluster.
 #[async_trait]
 pub trait Executor: Send + Sync + 'static {
-    /// The node's description (host name, platform, resources, engine, labels). It is requested for every
+    /// Returns the node's hostname, platform, resources, engine information and labels. Called for every
     /// session with the leader. The agent fills in `tls_info`.
     async fn describe(&self) -> NodeDescription;
 
-    /// Receives the new state of the node's cluster networks. It is called with the complete state at every
-    /// change, before the tasks that need it are prepared. Tasks wait for this call, so it does only what
-    /// they need. When the node leaves the cluster, the state has no networks and no mesh.
+    /// Records the desired state of the node's cluster networks.
+    ///
+    /// Called with the full state on every change, before dependent tasks are prepared. It blocks those
+    /// tasks, so it should only do the work they need. When the node leaves the cluster, the state has no
+    /// networks and no routing mesh.
     async fn learn_overlay(&self, overlay: OverlayState);
 
-    /// Makes the node match the state that it received last. Tasks are prepared and started meanwhile. There
-    /// is only one call at a time.
+    /// Reconciles the node with the last recorded overlay state. Runs concurrently with task startup, but
+    /// never with itself.
     async fn follow_overlay(&self) -> Result<(), TaskError>;
 
-    /// Receives the cluster's networks that this node itself makes for its tasks. It is called at every
-    /// change, before those tasks are prepared. Earlier networks of this kind are removed once nothing uses
-    /// them.
+    /// Records the cluster networks that this node creates locally for its tasks. Called on every change,
+    /// before those tasks are prepared. Networks that are no longer listed are removed once unused.
     async fn learn_networks(&self, networks: &[Network]);
 
-    /// Receives what people reach by a host name. It is called at every change, before [`Executor::follow_overlay`],
-    /// which makes the node follow it.
+    /// Records the HTTP ingress configuration. Called on every change, before [`Executor::follow_overlay`]
+    /// applies it.
     async fn learn_http_ingress(&self, _front: HttpIngressUpdate) {}
 
-    /// Returns the controller of one task. This does not create anything yet. `images` has what no registry has.
+    /// Returns a controller for `task` without creating anything. `images` provides images that are not in
+    /// any registry.
     fn controller(&self, task: TaskContext, images: ImageSource) -> Arc<dyn TaskController>;
 
-    /// An image of this node as an archive, for another node. In the archive it has this name. The node has the layers with
-    /// the known chain ids.
+    /// Exports a local image as an archive for another node, tagged as `name`. `known` lists the chain IDs of
+    /// layers that the receiver already has.
     async fn export_image(
         &self,
         id: &str,
@@ -88,15 +90,19 @@ pub trait Executor: Send + Sync + 'static {
         Err(Error::not_found(format!("no such image: {id}")).into())
     }
 
-    /// Serves this node's API to a client that comes through a manager.
+    /// Serves this node's API on a connection tunneled through a manager.
     async fn serve_api(&self, _client: UnixStream) {}
 
-    /// Takes a stream that another node has opened, and must not block. The service decides what that node may do: its
-    /// certificate is valid, but it may have been removed from the cluster.
+    /// Handles a stream opened by another node. Must not block.
+    ///
+    /// The target service must authorize the peer, which has a valid certificate but may have been removed
+    /// from the cluster.
     fn serve_stream(&self, _stream: NodeStream) {}
 
-    /// Receives the node's part in all moves of volumes, and undoes what is left of others. It is called before the
-    /// tasks of the same assignment start, never with an assignment from the disk, and again after an error.
+    /// Applies this node's volume move assignments and cleans up moves that are no longer listed.
+    ///
+    /// Called before the tasks in the same assignment start, and again after an error. Never called with an
+    /// assignment loaded from disk.
     async fn follow_volume_moves(
         &self,
         _moves: &[MoveAssignment],
@@ -105,43 +111,50 @@ pub trait Executor: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Removes the containers of all of the cluster's tasks except these. It is called once when the agent
-    /// starts, and with an empty list when the node leaves the cluster.
+    /// Removes all task containers except those of `tasks`. Called once at agent startup, and with an empty
+    /// list when the node leaves the cluster.
     async fn retain(&self, tasks: &[TaskId]);
 
-    /// The output of one task that runs or ran on this node.
+    /// Streams the logs of a current or past task on this node.
     async fn logs(&self, task: &Task, options: &LogOptions) -> Result<LogStream, TaskError>;
 
-    /// The data paths to other nodes that are broken now. It is called for every heartbeat.
+    /// Returns the currently broken data paths to other nodes. Called for every heartbeat.
     fn path_problems(&self) -> Vec<PathProblem>;
 
-    /// The requests for services whose number of tasks follows them, and what their tasks use. It is called for every
-    /// heartbeat.
+    /// Returns the request load and resource usage of autoscaled services. Called for every heartbeat.
     async fn loads(&self) -> Vec<ServiceLoad> {
         Vec::new()
     }
 
-    /// The number that an address gives now. The leader scales services by it.
+    /// Fetches the current value of a custom autoscaling metric from `address`. Called on the leader.
     async fn fetch_metric(&self, address: &str) -> Result<f64, TaskError> {
-        Err(Error::unavailable(format!("this node can't ask {address}")).into())
+        Err(Error::unavailable(format!(
+            "cannot fetch {address}: custom metrics are not supported on this node"
+        ))
+        .into())
     }
 
-    /// Sends a JSON document to a web hook.
+    /// Sends a JSON document to a webhook.
     async fn send_webhook(&self, _address: &str, _document: String) -> Result<(), TaskError> {
-        Err(Error::unavailable("this node can't call web hooks").into())
+        Err(Error::unavailable("webhooks are not supported on this node").into())
     }
 
-    /// Lets the tasks of singletons run until a moment. Then they must end, even if this process is dead.
+    /// Allows singleton tasks to run until the given deadline. They must stop by then even if the daemon has
+    /// died.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the deadline cannot be enforced. The default implementation always fails.
     fn extend_lease(&self, _until: Instant) -> Result<(), TaskError> {
-        Err(Error::unavailable("this node can't hold a lease").into())
+        Err(Error::unavailable("leases are not supported on this node").into())
     }
 
-    /// The named volumes of this node.
+    /// Returns the inventory of this node's named volumes.
     async fn volumes(&self) -> Inventory {
         Inventory::new()
     }
 
-    /// The runs of which this node keeps a log, although their tasks are gone.
+    /// Returns the runs whose logs this node retains after their tasks were removed.
     async fn logged_runs(&self) -> Vec<RunId> {
         Vec::new()
     }
@@ -149,23 +162,24 @@ pub trait Executor: Send + Sync + 'static {
     /// Removes the logs of these runs.
     async fn forget_runs(&self, _runs: Vec<RunId>) {}
 
-    /// Changes when a request begins to wait for a task. The leader learns of it at once.
+    /// Subscribes to a counter that changes when a request starts waiting for a task. Each change triggers an
+    /// immediate heartbeat.
     fn waiting(&self) -> Option<watch::Receiver<u64>> {
         None
     }
 
-    /// The nodes from which this one hears nothing at all, not even from their kernels. It is called several
-    /// times a second.
+    /// Returns the nodes that are completely unresponsive, even at the kernel level. Called several times per
+    /// second.
     fn silent_nodes(&self) -> Vec<NodeId>;
 }
 
-/// Returns a handler that gives streams to an executor.
+/// Returns a handler that passes incoming streams to `executor`.
 pub(crate) fn stream_handler(executor: &Arc<dyn Executor>) -> StreamHandler {
     let executor = Arc::clone(executor);
     Arc::new(move |stream: NodeStream| executor.serve_stream(stream))
 }
 
-/// Waits for news of requests that wait for a task; for ever if there will be none.
+/// Waits until a request starts waiting for a task. Never returns if the channel is absent or closed.
 pub(crate) async fn next_waiting(news: &mut Option<watch::Receiver<u64>>) {
     let has_news = match news {
         Some(news) => news.changed().await.is_ok(),
@@ -176,19 +190,19 @@ pub(crate) async fn next_waiting(news: &mut Option<watch::Receiver<u64>>) {
     }
 }
 
-/// The services that this node's router leads requests to.
+/// HTTP ingress configuration for this node's reverse proxy.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct HttpIngressUpdate {
-    /// The services.
+    /// Services to route requests to.
     pub services: Vec<Shared<HttpIngressService>>,
-    /// Certificates with their keys.
+    /// TLS certificates and their private keys.
     pub certificates: Vec<Shared<Secret>>,
-    /// Answers to ACME servers.
+    /// ACME challenge responses.
     pub challenges: Vec<Shared<Config>>,
 }
 
 impl HttpIngressUpdate {
-    /// The part of an assignment that concerns the router.
+    /// Extracts the HTTP ingress configuration from an assignment.
     pub(crate) fn from_assignment(assignment: &Assignment) -> Self {
         if assignment.front.is_empty() {
             return Self::default();
@@ -204,10 +218,10 @@ impl HttpIngressUpdate {
     }
 }
 
-/// An image as an archive, in pieces. An error ends the stream.
+/// An image archive as a stream of chunks. An error ends the stream.
 pub type ImageArchive = Pin<Box<dyn futures_util::Stream<Item = std::io::Result<bytes::Bytes>> + Send>>;
 
-/// Gets images from the managers' nodes.
+/// Client for fetching images from manager nodes.
 #[derive(Clone)]
 pub struct ImageSource {
     calls: Option<LeaderClient>,
@@ -218,12 +232,16 @@ impl ImageSource {
         Self { calls: Some(calls) }
     }
 
-    /// A source without images, for tests of executors.
+    /// Returns a source with no images, for executor tests.
     pub fn none() -> Self {
         Self { calls: None }
     }
 
-    /// An image of the first manager that has it, without the layers with these chain ids.
+    /// Fetches an image from the first manager that has it, omitting layers whose chain IDs are in `layers`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no reachable manager provides the image.
     pub async fn fetch(&self, id: &str, name: &str, layers: Vec<String>) -> Result<ImageArchive> {
         let missing = || Error::not_found(format!("no such image: {id}"));
         let calls = self.calls.as_ref().ok_or_else(missing)?;
@@ -245,14 +263,14 @@ impl ImageSource {
     }
 }
 
-/// A task with everything that it may use.
+/// A task and the data needed to run it.
 #[derive(Debug, Clone)]
 pub struct TaskContext {
-    /// The task: specification, addresses, host ports.
+    /// The task, including its spec, addresses and host ports.
     pub task: Shared<Task>,
-    /// This node, for templates.
+    /// This node's ID, for template expansion.
     pub node_id: NodeId,
-    /// This node's host name, for templates.
+    /// This node's hostname, for template expansion.
     pub hostname: String,
     /// The secrets that the task refers to.
     pub secrets: Vec<Secret>,
@@ -272,23 +290,23 @@ pub trait TaskController: Send + Sync {
     /// Starts the container. Returns once it runs and, if it has a health check, is healthy.
     async fn start(&self) -> Result<(), TaskError>;
 
-    /// Waits until the container has ended, and returns how. It is an error if the container was ended
-    /// because it became unhealthy.
+    /// Waits for the container to exit and returns its status. Fails if it was stopped for being unhealthy.
     async fn wait(&self) -> Result<TaskExit, TaskError>;
 
-    /// Stops the container with the grace period of its specification. Returns when it has ended, or if there
-    /// is nothing to stop.
+    /// Stops the container using the spec's grace period and waits for it to exit. Succeeds if there is
+    /// nothing to stop.
     async fn stop(&self) -> Result<(), TaskError>;
 
     /// Removes the container and everything that belongs to it. Stops it first if necessary.
     async fn remove(&self) -> Result<(), TaskError>;
 
-    /// Whether the step that has failed was cut off by the node, through no fault of the task.
+    /// Returns whether the failed step was interrupted by the node rather than caused by the task.
     fn was_interrupted(&self) -> bool {
         false
     }
 
-    /// Why the container does not serve, with a message for the user. Only Compose's lifecycle has conditions.
+    /// Returns why the container is not serving, with a user-facing message. Only tasks with the Compose
+    /// lifecycle have conditions.
     fn condition(&self) -> Option<(TaskCondition, String)> {
         None
     }
@@ -298,36 +316,36 @@ pub trait TaskController: Send + Sync {
         std::future::pending().await
     }
 
-    /// The known data of the container, for `Status.ContainerStatus`.
+    /// Returns the container details for `Status.ContainerStatus`.
     async fn container(&self) -> Option<TaskContainerStatus>;
 
-    /// The node's port for a port of the running container that was published without a number.
+    /// Returns the host port assigned to a container port that was published without an explicit host port.
     async fn chosen_port(&self, _protocol: Transport, _target: u16) -> Option<u16> {
         None
     }
 }
 
-/// What the daemon found of a task after a restart.
+/// State of a task's container as found after a daemon restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Adopted {
     /// No container.
     Nothing,
     /// A container that was never started.
     Created,
-    /// A running container, healthy or not yet.
+    /// A running container, which may not be healthy yet.
     Running,
-    /// A container that has ended.
+    /// A container that has exited.
     Exited,
 }
 
-/// How a container ended.
+/// Exit status of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TaskExit {
-    /// Its exit code.
+    /// Exit code of the main process.
     pub code: i64,
 }
 
-/// Why an executor failed: any error, with its causes. It is shown as the whole chain, which is the sentence for
+/// A type-erased executor error. It displays its full cause chain, which appears in
 /// `docker service ps --no-trunc`.
 #[derive(Debug)]
 pub struct TaskError(Box<dyn std::error::Error + Send + Sync>);
@@ -344,20 +362,20 @@ impl std::fmt::Display for TaskError {
     }
 }
 
-/// Which output to read.
+/// Options for reading logs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogOptions {
-    /// Standard output.
+    /// Whether to include stdout.
     pub stdout: bool,
-    /// Standard error.
+    /// Whether to include stderr.
     pub stderr: bool,
-    /// Whether to continue until the task ends.
+    /// Whether to keep streaming until the task exits.
     pub follow: bool,
-    /// Only this many of the last lines; `None` means all.
+    /// Number of lines to return from the end of the log; `None` means all.
     pub tail: Option<u64>,
-    /// Not before this instant.
+    /// Earliest timestamp to include.
     pub since: Option<jiff::Timestamp>,
-    /// Not after this instant.
+    /// Latest timestamp to include.
     pub until: Option<jiff::Timestamp>,
 }
 
@@ -367,7 +385,7 @@ impl Default for LogOptions {
     }
 }
 
-/// The stream that a piece of output was written to.
+/// The output stream that produced a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogSource {
@@ -377,43 +395,43 @@ pub enum LogSource {
     Stderr,
 }
 
-/// A piece of output, as the executor reads it.
+/// A log entry as read by the executor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogChunk {
-    /// When it was written.
+    /// Time at which the entry was written.
     pub time: jiff::Timestamp,
-    /// Where it was written to.
+    /// Stream that produced the entry.
     pub source: LogSource,
-    /// The bytes, with the newline.
+    /// Entry contents, including the trailing newline.
     pub data: bytes::Bytes,
 }
 
-/// Output as it is written. An error ends the stream.
+/// A stream of one task's log entries. An error ends the stream.
 pub type LogStream = Pin<Box<dyn futures_util::Stream<Item = Result<LogChunk, TaskError>> + Send>>;
 
-/// A piece of output with its origin, as the leader collects it.
+/// A log entry and its origin, as collected by the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogMessage {
-    /// The node.
+    /// Node that ran the task.
     pub node_id: NodeId,
-    /// The service.
+    /// Service that owns the task.
     pub service_id: ServiceId,
-    /// The task.
+    /// Task that wrote the entry.
     pub task_id: TaskId,
-    /// When it was written.
+    /// Time at which the entry was written.
     pub time: jiff::Timestamp,
-    /// Where it was written to.
+    /// Stream that produced the entry.
     pub source: LogSource,
-    /// The bytes; base64 in JSON.
+    /// Entry contents, base64-encoded in JSON.
     #[serde(with = "base64_bytes")]
     pub data: bytes::Bytes,
 }
 
-/// Collected output. An error ends the stream.
+/// A stream of log entries aggregated across tasks. An error ends the stream.
 pub type LogMessages = Pin<Box<dyn futures_util::Stream<Item = Result<LogMessage>> + Send>>;
 
 mod base64_bytes {
-    //! Bytes as base64 in JSON.
+    //! Serializes bytes as a base64 string.
     use base64::Engine;
     use serde::{Deserialize, Deserializer, Serializer};
 

@@ -1,9 +1,8 @@
-//! Identity: the cluster's own certificate authority, join tokens, the node's certificate, and the TLS
-//! configurations that are made from them.
+//! Node identity: the cluster CA, join tokens, node certificates and the TLS configurations built from them.
 //!
-//! A node's certificate says who it is: common name = node id, organisational unit = role, organisation =
-//! cluster id. Its DNS names are the role and the node id. So the usual check of the server's name is enough
-//! to reach "a manager", or one particular node.
+//! A certificate's subject holds the node ID (CN), role (OU) and cluster ID (O). Its DNS names are the role
+//! and the node ID, so standard server name verification can authenticate either any manager or a specific
+//! node.
 
 pub mod ca;
 pub mod files;
@@ -16,37 +15,37 @@ use gantry_model::node::NodeRole;
 use std::time::{Duration, SystemTime};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// The nodes' clocks differ, so certificates are valid from an hour before they were made.
+/// How far certificates are backdated to tolerate clock skew between nodes.
 pub const BACKDATE: Duration = Duration::from_secs(3600);
 
-/// Why a certificate, key or token was refused.
+/// An error in handling a certificate, key or token.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// An error of rcgen.
+    /// Generating, parsing or signing with rcgen failed.
     #[error("{operation}")]
     Certificate {
-        /// The failed action.
+        /// The operation that failed.
         operation: &'static str,
-        /// The cause.
+        /// The underlying rcgen error.
         #[source]
         cause: rcgen::Error,
     },
-    /// An error of rustls.
+    /// Building a TLS configuration failed.
     #[error("{operation}")]
     Tls {
-        /// The failed action.
+        /// The operation that failed.
         operation: &'static str,
-        /// The cause.
+        /// The underlying rustls error.
         #[source]
         cause: rustls::Error,
     },
     /// A certificate that cannot be read or lacks a field.
-    #[error("read the certificate: {0}")]
+    #[error("failed to read the certificate: {0}")]
     Unreadable(String),
-    /// A text that is not a valid token.
+    /// The join token is malformed.
     #[error("invalid join token")]
     Token,
-    /// The cluster at this address is not the one that the token names.
+    /// The remote CA does not match the fingerprint in the join token.
     #[error("remote CA does not match fingerprint. Expected: {expected}, got: {found}")]
     Fingerprint {
         /// The digest in the token.
@@ -54,23 +53,23 @@ pub enum IdentityError {
         /// The digest of the certificate.
         found: String,
     },
-    /// An error of a file.
+    /// A filesystem operation failed.
     #[error("{operation} {path}")]
     File {
-        /// The failed action.
+        /// The operation that failed.
         operation: &'static str,
-        /// The file.
+        /// Path of the file or directory.
         path: String,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         cause: std::io::Error,
     },
-    /// The kernel returned no random bytes.
-    #[error("draw random bytes")]
+    /// The system random number generator failed.
+    #[error("failed to generate random bytes")]
     Random(#[source] getrandom::Error),
 }
 
-/// The names of roles in certificates; the same as SwarmKit's.
+/// Returns the certificate OU for `role`. The names match SwarmKit's.
 pub fn role_unit(role: NodeRole) -> &'static str {
     match role {
         NodeRole::Manager => "swarm-manager",
@@ -78,14 +77,14 @@ pub fn role_unit(role: NodeRole) -> &'static str {
     }
 }
 
-/// The holder of a certificate, according to the certificate.
+/// The identity and validity period stated in a node certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
-    /// The node.
+    /// Node ID, from the common name.
     pub node_id: NodeId,
-    /// Its role.
+    /// Node role, from the organizational unit.
     pub role: NodeRole,
-    /// Its cluster.
+    /// Cluster ID, from the organization.
     pub cluster_id: ClusterId,
     /// Start of the certificate's validity.
     pub not_before: SystemTime,
@@ -94,7 +93,11 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// Reads the subject of a certificate that TLS has already verified.
+    /// Parses the subject of a DER certificate that TLS has already verified.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the certificate is malformed or lacks a valid node ID, role or cluster ID.
     pub fn of_der(der: &[u8]) -> Result<Self, IdentityError> {
         let unreadable = |what: &str| IdentityError::Unreadable(what.to_owned());
         let (_, certificate) =
@@ -109,14 +112,14 @@ impl Subject {
         let role = match unit.as_deref() {
             Some("swarm-manager") => NodeRole::Manager,
             Some("swarm-worker") => NodeRole::Worker,
-            _ => return Err(unreadable("its organisational unit is no role")),
+            _ => return Err(unreadable("its organizational unit is not a valid role")),
         };
         let node_id = common
             .and_then(|text| NodeId::parse(&text).ok())
-            .ok_or_else(|| unreadable("its common name is no node id"))?;
+            .ok_or_else(|| unreadable("its common name is not a valid node ID"))?;
         let cluster_id = organisation
             .and_then(|text| ClusterId::parse(&text).ok())
-            .ok_or_else(|| unreadable("its organisation is no cluster id"))?;
+            .ok_or_else(|| unreadable("its organization is not a valid cluster ID"))?;
         let validity = certificate.validity();
         Ok(Self {
             node_id,
@@ -127,8 +130,8 @@ impl Subject {
         })
     }
 
-    /// When to replace the certificate: after half of its lifetime plus up to a sixth, so before two thirds
-    /// have passed.
+    /// Returns the renewal time. `jitter` (0 to 1) selects a point between half and two thirds of the
+    /// certificate's lifetime.
     pub fn renew_at(&self, jitter: f64) -> SystemTime {
         let start = self.not_before + BACKDATE;
         let life = self.not_after.duration_since(start).unwrap_or_default();
@@ -140,7 +143,11 @@ fn instant(unix: i64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(unix).unwrap_or(0))
 }
 
-/// Random bytes from the kernel.
+/// Returns `N` random bytes from the kernel.
+///
+/// # Errors
+///
+/// Fails if the system random number generator fails.
 pub fn random<const N: usize>() -> Result<[u8; N], IdentityError> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(IdentityError::Random)?;

@@ -1,4 +1,4 @@
-//! Leadership: the one place that decides when a term begins and ends, and the controllers that every cluster has.
+//! Detects the start and end of leadership terms and provides the built-in controllers.
 
 mod autoscaler;
 mod members;
@@ -12,10 +12,10 @@ use crate::controller::{Controllers, Term};
 use crate::manager::Manager;
 use std::time::Duration;
 
-/// How often to check who leads. Leadership ends when a time has passed, so there is no event to wait for.
+/// Leadership polling interval. Leadership expires by timeout, so there is no event to wait for.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Adds the controllers of this crate.
+/// Registers the built-in controllers.
 pub fn register(controllers: &Controllers) {
     controllers.register(|_| placement::Placement::default());
     controllers.register(nodes::NodeHealth::new);
@@ -45,7 +45,7 @@ pub async fn run(manager: Manager, controllers: Controllers) {
                 continue;
             }
         }
-        tracing::info!(node = %manager.store.id(), "this manager leads the swarm");
+        tracing::info!(node = %manager.store.id(), "this manager is now the swarm leader");
         controllers.run(Term::new(manager.clone()), term_end(&manager)).await;
         manager.sessions.close_all();
         manager.assignments.clear();
@@ -53,13 +53,13 @@ pub async fn run(manager: Manager, controllers: Controllers) {
         if stopped.is_cancelled() {
             return;
         }
-        tracing::info!(node = %manager.store.id(), "this manager leads the swarm no more");
+        tracing::info!(node = %manager.store.id(), "this manager is no longer the swarm leader");
     }
 }
 
 /// Returns when the current term is over, or the manager stops.
 async fn term_end(manager: &Manager) {
-    // Another manager may have led between two polls, and given out leases.
+    // Compare terms too: another manager may have been leader between two polls and granted leases.
     let election = manager.store.log_state().term;
     let lost = async {
         while manager.store.leads() && manager.store.log_state().term == election {

@@ -1,28 +1,61 @@
-//! The store (Raft or etcd), identity, leader loops, dispatcher and agent. This crate knows nothing about containers: an
-//! [`Executor`] runs them.
+//! Gantry's swarm control plane: the replicated store (embedded Raft or etcd), node identity, leader
+//! controllers, dispatcher and agent.
 //!
-//! Public interface, for `daemon`:
-//! - [`Executor`] and [`TaskController`]: what the node implements. The agent here drives each task's life cycle.
-//! - [`Cluster`]: `open`, `init`, `join`, `leave`, `info`, reads, writes, logs, attachments, `shutdown`.
+//! The crate does not run containers. The daemon supplies an [`Executor`], and the agent drives each task's
+//! lifecycle through a [`TaskController`]. [`Cluster`] is the entry point for membership (`open`, `init`,
+//! `join`, `leave`, `shutdown`), reads, writes, logs and network attachments.
 //!
-//! The main modules, each of which may only import those before it: `config`, `request`, `backend`, `raft` and `etcd`,
-//! `store`, `manager`, `leader` and `agent`, `node`, `cluster`.
+//! # Modules
 //!
-//! | task | runs on | what wakes it |
+//! The main modules are layered. Each may only import from earlier layers:
+//!
+//! 1. [`config`], then [`request`]: settings and write requests.
+//! 2. `backend`, then `raft` and `etcd`, then `store`: the replicated log and state.
+//! 3. `manager`: the gRPC server and write handlers.
+//! 4. `leader` and `agent`: the built-in controllers and the task runner.
+//! 5. `node`, then [`cluster`]: role supervision and the public handle.
+//!
+//! # Background tasks
+//!
+//! | Task | Runs on | Triggered by |
 //! |---|---|---|
-//! | `node::supervisor` | every node | time, and a new role: it starts and ends the manager, and renews certificates |
-//! | `agent::session` | every node | the leader's messages, and the time for a heartbeat |
-//! | `agent::worker` | every node | a new assignment |
-//! | `agent::networks` | every node | the worker, when the cluster's networks have changed |
-//! | `agent::disk` | every node | new statuses of tasks |
-//! | `agent::logs` | every node | time: it removes kept logs |
-//! | `node::generation_watch` | managers | time: it looks for a newer generation of the store |
-//! | `agent::runner`, one for each task | every node | a new desired state, and the container's end |
-//! | `raft` or `etcd`, on `store::threads` | managers | proposals, and the other managers or etcd |
-//! | `manager::events` | managers | each applied batch |
-//! | `manager::reports` | the leader | the agents' reports |
-//! | `manager::dispatcher`, one for each node | the leader | `leader::notify`, if a batch concerns the node |
-//! | each [`controller::Controller`] | the leader | applied batches, or time |
+//! | `node::supervisor` | all nodes | timer, role change (starts or stops the manager, renews certs) |
+//! | `agent::session` | all nodes | leader messages, heartbeat timer |
+//! | `agent::worker` | all nodes | new assignments |
+//! | `agent::networks` | all nodes | the worker, on network changes |
+//! | `agent::disk` | all nodes | task status changes |
+//! | `agent::logs` | all nodes | timer (prunes run logs) |
+//! | `agent::runner` (per task) | all nodes | desired state changes, container exit |
+//! | `node::generation_watch` | managers | timer (detects newer store generations) |
+//! | `raft` or `etcd`, on `store::threads` | managers | proposals, other managers or etcd |
+//! | `manager::events` | managers | applied batches |
+//! | `manager::reports` | leader | agent reports |
+//! | `manager::dispatcher` (per node) | leader | `leader::notify`, for batches affecting the node |
+//! | each [`controller::Controller`] | leader | applied batches, timers |
+//!
+//! # Invariants
+//!
+//! - Only the leader writes to the store, and each batch is applied atomically.
+//! - A write is visible on the manager that received it by the time it returns.
+//! - Agents persist their assignment, so tasks keep running without a manager. Singletons are the exception:
+//!   they stop when the node's lease expires.
+//!
+//! # Examples
+//!
+//! A join token pins the cluster CA, which a joining node verifies before sending the secret:
+//!
+//! ```
+//! use gantry_cluster::identity::{ca::Authority, token::JoinToken};
+//! use std::time::SystemTime;
+//!
+//! let root = Authority::generate(SystemTime::now())?.root_der()?;
+//! let token = JoinToken::generate(&root)?;
+//! assert!(token.check_root(&root).is_ok());
+//!
+//! let other_root = Authority::generate(SystemTime::now())?.root_der()?;
+//! assert!(token.check_root(&other_root).is_err());
+//! # Ok::<(), gantry_cluster::identity::IdentityError>(())
+//! ```
 
 pub(crate) mod agent;
 pub(crate) mod assignment;
@@ -63,7 +96,7 @@ pub use manager::events::ClusterEvent;
 pub use node::ClusterConfig;
 pub use request::{AttachRequest, Attachment, RegistryAuthFrom, Rollback};
 
-/// Messages between nodes, generated from `proto/cluster.proto`.
+/// Inter-node gRPC messages and services, generated from `proto/cluster.proto`.
 #[allow(missing_docs, clippy::all)]
 pub(crate) mod proto {
     tonic::include_proto!("gantry.cluster.v1");

@@ -1,13 +1,15 @@
-//! A manager: its store, the server that other nodes call, and the handlers of write requests ([`writes`]).
+//! The manager: its store, its gRPC server and the write request handlers ([`writes`]).
 //!
-//! | task | woken by | publishes |
-//! |---|---|---|
-//! | server | connections | answers of [`identity`], [`raft`], [`control`], [`dispatcher`], [`images`], [`tunnels`] |
-//! | events ([`events`]) | changes of the store | events for created, updated and removed objects |
-//! | reports | the agents' reports | proposals |
-//! | leadership ([`crate::leader`], spawned by [`crate::node`]) | changes of the store and of leadership, timers | proposals |
+//! It runs these background tasks:
 //!
-//! To stop a manager, its token is cancelled first, which ends connections and loops. Then the store stops.
+//! - The server handles the [`identity`], [`raft`], [`control`], [`dispatcher`], [`images`] and [`tunnels`]
+//!   services.
+//! - [`events`] turns store changes into create, update and remove events.
+//! - The report writer turns agent reports into proposals.
+//! - [`crate::leader`], spawned by [`crate::node`], makes proposals in response to store changes, leadership
+//!   changes and timers.
+//!
+//! Shutdown first cancels the manager's token, which stops connections and loops, and then stops the store.
 
 pub mod control;
 pub mod dispatcher;
@@ -51,56 +53,56 @@ use tokio_util::task::TaskTracker;
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// How long a follower waits until it sees a write that the leader confirmed.
+/// Timeout for a follower to apply a write that the leader acknowledged.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the leader waits for an agent that is between two sessions.
+/// How long the leader waits for a reconnecting agent.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running manager. Clones are handles to the same manager.
 #[derive(Clone)]
 pub struct Manager {
-    /// The store.
+    /// The replicated store.
     pub store: Store,
-    /// The files of the store.
+    /// The store's on-disk directory.
     pub store_dir: StoreDir,
     /// Connections to other nodes.
     pub dialer: Dialer,
-    /// Sessions of agents. They are used while this node leads.
+    /// Agent sessions, used only while this node is the leader.
     pub sessions: Arc<Sessions>,
-    /// Makes the assignments of all nodes.
+    /// Computes the per-node assignments.
     pub assignments: Arc<Assignments>,
     /// Timeouts and intervals.
     pub timing: Timing,
-    /// The node on which it runs.
+    /// The local node's executor.
     pub executor: Arc<dyn Executor>,
-    /// Writes what agents report.
+    /// Writer for agent reports.
     reports: Reports,
-    /// Nodes that this manager expects to call.
+    /// Pending requests for nodes to open a tunnel to this manager.
     invitations: Arc<tunnels::Invitations>,
-    /// Held during a user's write, so that there is one at a time.
+    /// Serializes user writes.
     writes: Arc<Mutex<()>>,
-    /// Held during a change of the store's membership, so that there is one at a time.
+    /// Serializes store membership changes.
     membership: Arc<Mutex<()>>,
-    /// Held while the news for one node are made.
+    /// Held while building a session message for a node.
     dispatch_lock: Arc<Mutex<()>>,
     events: tokio::sync::broadcast::Sender<events::ClusterEvent>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
-/// What a manager needs to start.
+/// Configuration for starting a manager.
 pub struct ManagerConfig {
-    /// The files of its store.
+    /// The store's on-disk directory.
     pub store_dir: StoreDir,
-    /// TLS.
+    /// TLS credentials for the server.
     pub credentials: Credentials,
     /// Connections to other nodes.
     pub dialer: Dialer,
     /// Timeouts and intervals.
     pub timing: Timing,
-    /// Has the images of this node.
+    /// The local node's executor, which provides its images.
     pub executor: Arc<dyn Executor>,
-    /// Receives the events.
+    /// Channel on which cluster events are published.
     pub events: tokio::sync::broadcast::Sender<events::ClusterEvent>,
 }
 
@@ -140,12 +142,13 @@ impl Manager {
         })
     }
 
-    /// Spawns a task that [`Manager::shutdown`] waits for. The task must end when [`Manager::stopped`] is cancelled.
+    /// Spawns a task that [`Manager::shutdown`] waits for. The task must exit when [`Manager::stopped`] is
+    /// canceled.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(gantry_task::boxed(task));
     }
 
-    /// Cancelled when the manager stops.
+    /// Returns a token that is canceled when the manager stops.
     pub fn stopped(&self) -> CancellationToken {
         self.stop.clone()
     }
@@ -153,7 +156,8 @@ impl Manager {
     async fn serve(self, listener: Listener, credentials: Credentials, executor: Arc<dyn Executor>) {
         let (incoming, accepting) =
             listen::accept(listener, credentials, stream_handler(&executor), self.stop.clone());
-        // `shutdown` must wait for the listener to close, because the next manager binds the same address at once.
+        // `shutdown` must wait for the listener to close, because the next manager binds the same address at
+        // once.
         self.spawn(accepting);
         let identity =
             proto::identity_server::IdentityServer::new(identity::IdentityService::new(self.clone()));
@@ -184,7 +188,7 @@ impl Manager {
             .serve_with_incoming_shutdown(incoming, self.stop.clone().cancelled_owned())
             .await;
         if let Err(error) = served {
-            tracing::error!(error = %crate::error::chain(&error), "the server for other nodes ended");
+            tracing::error!(error = %crate::error::chain(&error), "the manager's gRPC server failed");
         }
     }
 
@@ -196,7 +200,8 @@ impl Manager {
         self.tasks.wait().await;
     }
 
-    /// Executes a write on the leader, whichever node it is, and waits until this node sees the result.
+    /// Executes a write on the leader, forwarding it if necessary, and waits until the result is visible
+    /// locally.
     pub fn write(&self, request: Request) -> BoxFuture<'_, Result<Reply>> {
         Box::pin(async move {
             let deadline = Instant::now() + self.store.leader_timeout();
@@ -217,18 +222,19 @@ impl Manager {
         })
     }
 
-    /// Waits until this node knows every write that was acknowledged before this call, at any manager. If
-    /// there are too few managers for a leader, they acknowledge nothing new, so this node's state is the
-    /// best possible answer.
+    /// Waits until this node has applied every write that any manager acknowledged before this call.
+    ///
+    /// Also succeeds without quorum: no new writes can be acknowledged, so the local state is the best
+    /// available.
     pub fn catch_up(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let begun = Instant::now();
             loop {
                 let Err(error) = self.write(Request::Read).await else { return Ok(()) };
-                // A store from which the state has moved knows all of it.
+                // A store whose state was moved has a complete copy up to the move.
                 let is_hopeless = self.store.leader_timeout().is_zero() || self.store.moved_to().is_some();
                 if error.kind != ErrorKind::Unavailable || is_hopeless {
-                    tracing::debug!(%error, "answering with what this manager knows");
+                    tracing::debug!(%error, "failed to catch up with the leader; using the local state");
                     return Ok(());
                 }
                 if begun.elapsed() > CATCH_UP_TIMEOUT {
@@ -239,7 +245,7 @@ impl Manager {
         })
     }
 
-    /// The state after [`Manager::catch_up`].
+    /// Calls [`Manager::catch_up`] and returns the state.
     pub async fn current_state(&self) -> Result<Arc<State>> {
         self.catch_up().await?;
         let state = Some(self.store.read()).filter(|state| state.cluster().is_some());
@@ -258,13 +264,13 @@ impl Manager {
         let limit = request.timeout(self.timing.write_timeout);
         match tokio::time::timeout(limit, client.execute(proto::Payload { data })).await {
             Ok(Ok(reply)) => crate::json::from_slice(&reply.into_inner().data)
-                .map_err(|e| ForwardError::Final(Error::from_cause("read the leader's answer", &e))),
+                .map_err(|e| ForwardError::Final(Error::from_cause("decode the leader's response", &e))),
             Ok(Err(status)) => Err(ForwardError::from_status(&status)),
             Err(_) => Err(ForwardError::Final(Error::no_leader())),
         }
     }
 
-    /// A client for another manager.
+    /// Returns a control client for another manager.
     fn control_of(&self, other: &RemoteManager) -> Result<ControlClient<Channel>> {
         let channel = self.dialer.channel(&other.addr, &Callee::Node(other.node_id.clone()));
         let channel = channel.map_err(|e| Error::from_cause(format!("reach manager {}", other.addr), &e))?;
@@ -273,13 +279,13 @@ impl Manager {
             .max_encoding_message_size(MAX_MESSAGE_BYTES))
     }
 
-    /// Executes a write here. The caller knows that this node leads.
+    /// Executes a write locally. Fails unless this node is the leader.
     pub async fn execute(&self, request: Request) -> Result<Outcome> {
         if !self.store.leads() {
             return Err(Error::no_leader());
         }
         let reply = writes::execute(self, request).await;
-        // Errors of the store itself do not belong in the reply, because another leader may succeed.
+        // Keep availability errors out of the reply, because a retry on another leader may succeed.
         if let Err(error) = &reply
             && error.kind == ErrorKind::Unavailable
         {
@@ -289,19 +295,19 @@ impl Manager {
         Ok(Outcome { index, reply })
     }
 
-    /// Locks the users' writes. With only one at a time, a checked condition still holds when the write is
+    /// Acquires the lock that serializes user writes, so that validated conditions still hold when a write is
     /// proposed.
     pub async fn exclusive(&self) -> tokio::sync::OwnedMutexGuard<()> {
         Arc::clone(&self.writes).lock_owned().await
     }
 
-    /// Locks the changes of the store's membership.
+    /// Acquires the lock that serializes store membership changes.
     pub async fn membership(&self) -> tokio::sync::OwnedMutexGuard<()> {
         Arc::clone(&self.membership).lock_owned().await
     }
 
-    /// Waits a moment for those of these nodes that have no session, and are not down. An agent opens a new session after an
-    /// election, and when its node is described anew.
+    /// Waits briefly for each of `nodes` that is not down to have a session. Agents reconnect after an
+    /// election and when their node description changes.
     async fn await_sessions(&self, nodes: Vec<NodeId>) {
         let all = async {
             for id in &nodes {
@@ -313,7 +319,7 @@ impl Manager {
         let _late = tokio::time::timeout(RECONNECT_TIMEOUT, all).await;
     }
 
-    /// Whether a node was removed from the cluster, so that its certificate is no longer accepted.
+    /// Returns whether a node's certificate was revoked by removing the node from the cluster.
     pub fn is_revoked(&self, node: &NodeId) -> bool {
         let state = self.store.read();
         state
@@ -321,13 +327,14 @@ impl Manager {
             .is_some_and(|record| record.secrets.other.contains_key(&writes::nodes::revocation(node)))
     }
 
-    /// The refusal of a manager that is not the leader.
+    /// Builds the status that a non-leader returns, including the leader's address if known.
     pub fn not_leading(&self) -> Status {
         let leader = self.store.leader().filter(|leader| leader.node_id != *self.store.id());
-        // The caller may be a stranger, who must not learn where etcd is.
+        // The caller may be unauthenticated, so do not reveal etcd addresses.
         let error = match self.store.problem() {
             Some(_) => Error::unavailable(
-                "The swarm does not have a leader: it waits for etcd. `docker info` on a manager says why",
+                "The swarm does not have a leader: waiting for etcd. Run `docker info` on a manager for \
+                 details",
             ),
             None => Error::no_leader(),
         };
@@ -337,9 +344,9 @@ impl Manager {
 
 /// Why a forwarded write did not succeed.
 enum ForwardError {
-    /// Nothing has happened yet. Another leader may succeed.
+    /// The write was not executed and can be retried on another leader.
     Retryable,
-    /// The error is final, and goes to the user.
+    /// The error is returned to the user without a retry.
     Final(Error),
 }
 
@@ -347,7 +354,7 @@ impl ForwardError {
     fn from_status(status: &Status) -> Self {
         let (error, _) = error_of(status);
         if !is_transport(status) {
-            // A manager that no longer leads says so before it does anything.
+            // A former leader rejects the request before executing it.
             return if error.kind == ErrorKind::Unavailable { Self::Retryable } else { Self::Final(error) };
         }
         // There was no connection (refused, absent, or lost during the handshake), so nothing can have been
@@ -357,7 +364,8 @@ impl ForwardError {
         }
         let text = error.message;
         Self::Final(Error::unavailable(format!(
-            "rpc error: code = Unavailable desc = the leader stopped answering, and whether it made the change is not known: {text}"
+            "rpc error: code = Unavailable desc = the leader stopped responding; the change may or may not \
+             have been applied: {text}"
         )))
     }
 }

@@ -1,11 +1,10 @@
-//! A node that is part of a cluster: its files, its certificate, its agent and, while it is a manager, its
-//! manager.
+//! A cluster member: its state files, certificate, agent and, on manager nodes, its manager.
 //!
-//! The supervisor makes role and certificate match the node's specification:
+//! The supervisor reconciles the role and certificate with the node spec:
 //!
 //! ```text
-//! worker ──(role wanted: manager) certificate ─► Raft and server start ─► leader adds it─► manager
-//! manager ─(role wanted: worker) leader removes it from Raft ─► certificate ─► Raft and server stop, files go ─► worker
+//! promotion: renew certificate ─► start Raft and the server ─► leader adds the node to Raft
+//! demotion:  leader removes the node from Raft ─► renew certificate ─► stop the manager, delete its files
 //! ```
 
 pub mod address;
@@ -47,56 +46,55 @@ use tokio::sync::broadcast;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The settings with which the daemon opens the cluster.
+/// Configuration with which the daemon opens the cluster.
 #[derive(Clone)]
 pub struct ClusterConfig {
-    /// Folder for identity, Raft log and the last assignment. It is created with mode 0700 if it is missing.
+    /// Directory for the node identity, Raft log and latest assignment. Created with mode 0700 if missing.
     pub state_dir: PathBuf,
-    /// Runs the tasks.
+    /// Executor that runs this node's tasks.
     pub executor: Arc<dyn Executor>,
     /// Timeouts and intervals.
     pub timing: Timing,
-    /// Controllers to run on the leader, in addition to those that every cluster has.
+    /// Controllers to run on the leader in addition to the built-in ones.
     pub controllers: crate::controller::Controllers,
 }
 
-/// The node's addresses, and the managers that it knows: `node.json`. While this file exists, the node is
-/// part of a cluster.
+/// Contents of `node.json`: the node's addresses and known managers. The file's existence marks the node as a
+/// cluster member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// Version of the format.
+    /// On-disk format version.
     pub format: u32,
-    /// Id of this node.
+    /// ID of this node.
     pub node_id: NodeId,
-    /// Id of its cluster.
+    /// ID of the node's cluster.
     pub cluster_id: ClusterId,
-    /// The address at which it listens while it is a manager. `None`: this node is a cluster of its own, which no
-    /// other node can join.
+    /// Listen address for connections from other nodes, or `None` in single-node mode.
     #[serde(default)]
     pub listen: Option<SocketAddr>,
-    /// The address at which others reach it: `ip:port`.
+    /// Address advertised to other nodes, as `ip:port`.
     pub advertise: String,
-    /// The address of its tunnel endpoint.
+    /// Address of the node's overlay tunnel endpoint.
     pub data_path: String,
-    /// The managers that it knows.
+    /// Last known managers.
     pub managers: Vec<RemoteManager>,
 }
 
 impl Settings {
-    /// The format that this program writes.
+    /// Format version written by this release.
     pub const FORMAT: u32 = 1;
 
-    /// Whether this node is a cluster of its own, which no other node can join.
+    /// Returns whether the node is in single-node mode, which no other node can join.
     pub fn is_single_node(&self) -> bool {
         self.listen.is_none()
     }
 
-    /// The members of a store that begins with this node alone.
+    /// Returns a member list containing only this node.
     pub fn as_only_member(&self) -> Members {
         Members::from([(self.node_id.clone(), self.advertise.clone())])
     }
 
-    /// Where its manager accepts connections, as this node itself reaches it.
+    /// Returns the address at which this node connects to its own manager.
     fn own_addr(&self) -> ManagerAddr {
         match self.listen {
             Some(listen) => ManagerAddr::Network(address::reachable(listen).to_string()),
@@ -105,7 +103,7 @@ impl Settings {
     }
 }
 
-/// Folders and files of a node.
+/// Layout of a node's state directory.
 #[derive(Debug, Clone)]
 pub struct Layout(pub PathBuf);
 
@@ -114,12 +112,12 @@ impl Layout {
         self.0.join("node.json")
     }
 
-    /// Folder of the CA's certificate, the node's certificate and key, and the data key that seals them.
+    /// Returns the directory holding the CA certificate, the node certificate and key, and the keystore.
     pub fn certificates(&self) -> PathBuf {
         self.0.join("certificates")
     }
 
-    /// The files of a manager's stores.
+    /// Returns a handle to the manager's store files.
     pub fn store_dir(&self, keystore: &Keystore) -> StoreDir {
         StoreDir::new(self.0.clone(), keystore.clone())
     }
@@ -128,7 +126,7 @@ impl Layout {
         self.0.join("agent")
     }
 
-    /// Reads the settings, if this node is part of a cluster. Blocks.
+    /// Reads the settings, or returns `None` if this node is not in a cluster. Performs blocking I/O.
     pub fn load(&self) -> Result<Option<Settings>> {
         let path = self.settings();
         let operation = || format!("read {}", path.display());
@@ -140,7 +138,7 @@ impl Layout {
         format::read(&bytes, Settings::FORMAT).map(Some).map_err(|e| Error::unreadable(operation(), &e))
     }
 
-    /// Writes the settings. Blocks.
+    /// Writes the settings. Performs blocking I/O.
     pub fn save(&self, settings: &Settings) -> Result<()> {
         let operation = "write the node's settings";
         let bytes = serde_json::to_vec_pretty(settings).map_err(|e| Error::from_cause(operation, &e))?;
@@ -149,7 +147,8 @@ impl Layout {
             .map_err(|e| Error::from_cause(operation, &e))
     }
 
-    /// Forgets the cluster: first the file which says that the node is part of one, then the rest. Blocks.
+    /// Deletes all cluster state, starting with the settings file that marks membership. Performs blocking
+    /// I/O.
     pub fn wipe(&self) -> Result<()> {
         files::remove(&self.settings(), |path| std::fs::remove_file(path))?;
         store_dir::wipe(&self.0)?;
@@ -195,8 +194,8 @@ impl Node {
         Box::pin(async move {
             let layout = Layout(config.state_dir.clone());
             let (role, root_pem) = (identity.subject.role, identity.root_pem.clone());
-            let credentials = Credentials::new(identity)
-                .map_err(|e| Error::from_cause("use the node's certificate", &e))?;
+            let credentials =
+                Credentials::new(identity).map_err(|e| Error::from_cause("load the node certificate", &e))?;
             let dialer = Dialer::new(credentials.clone(), settings.own_addr());
             let calls = LeaderClient::new(dialer.clone(), settings.managers.clone());
             let manager = match role {
@@ -251,17 +250,17 @@ impl Node {
         })
     }
 
-    /// The present settings.
+    /// Returns a copy of the current settings.
     pub fn settings(&self) -> Settings {
         self.shared.settings.lock().clone()
     }
 
-    /// The vault that seals this node's files.
+    /// Returns the keystore that encrypts this node's files.
     pub fn keystore(&self) -> &Keystore {
         &self.shared.keystore
     }
 
-    /// Writes the present settings. Only one writer runs at a time, so the newest settings are written last.
+    /// Persists the current settings. Writes are serialized, so older settings never overwrite newer ones.
     pub async fn save(&self) -> Result<()> {
         let _writer = self.shared.disk.lock().await;
         let (layout, settings) = (self.shared.layout.clone(), self.settings());
@@ -270,12 +269,12 @@ impl Node {
             .map_err(|e| Error::from_cause("write the node's settings", &e))?
     }
 
-    /// The agent.
+    /// Returns the node's agent.
     pub fn agent(&self) -> &Agent {
         &self.shared.agent
     }
 
-    /// The manager, while this node is one.
+    /// Returns the local manager, or `None` on a worker.
     pub fn manager(&self) -> Option<Manager> {
         self.shared.manager.read().clone()
     }
@@ -284,7 +283,7 @@ impl Node {
         *self.shared.manager.write() = manager;
     }
 
-    /// Whether this node is a member of the store, as far as it knows.
+    /// Returns whether this node is a voting store member according to its local state.
     pub fn is_member(&self) -> bool {
         let id = self.settings().node_id;
         self.manager().is_some_and(|manager| {
@@ -318,7 +317,7 @@ impl Node {
         }
     }
 
-    /// Leaves the cluster for good. It tells the other nodes if it can, but leaves in any case.
+    /// Leaves the cluster permanently. Notifying the other nodes is best effort.
     pub async fn leave(&self) -> Result<()> {
         self.shared.stop.cancel();
         self.shared.tasks.close();
@@ -327,7 +326,7 @@ impl Node {
         if let Some(manager) = self.manager().filter(|_| !alone)
             && let Err(error) = self.leave_raft(&manager).await
         {
-            tracing::warn!(%error, "this manager leaves without the others' consent");
+            tracing::warn!(%error, "failed to remove this manager from the store membership; leaving anyway");
         }
         self.shared.agent.leave(!alone).await;
         if let Some(manager) = self.manager() {
@@ -336,7 +335,7 @@ impl Node {
         let layout = self.shared.layout.clone();
         gantry_task::spawn_blocking(move || layout.wipe())
             .await
-            .map_err(|e| Error::from_cause("forget the swarm", &e))?
+            .map_err(|e| Error::from_cause("remove the swarm state", &e))?
     }
 
     async fn leave_raft(&self, manager: &Manager) -> Result<()> {
@@ -360,7 +359,7 @@ impl Node {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(error)) if error.kind != crate::error::ErrorKind::Unavailable => return Err(error),
                 Ok(Err(error)) => last = error,
-                Err(_) => last = Error::unavailable("the leader does not answer"),
+                Err(_) => last = Error::unavailable("timed out waiting for the leader"),
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }

@@ -1,15 +1,15 @@
-//! The embedded store: openraft over our log, state machine and network. The rest of the crate uses it through
+//! The embedded store backend, built on openraft. The rest of the crate uses it through
 //! [`crate::store::Store`].
 //!
-//! | module | what it holds |
+//! | Module | Contents |
 //! |---|---|
-//! | [`append_response`] | a follower's answer to entries, as it is sent |
-//! | `snapshot_lines` | the text of a snapshot, in lines that are read on all processors |
-//! | [`log`] | the log, the vote and the commit mark in one redb file, which one thread writes in groups |
-//! | [`state_machine`] | the planner's state in memory, its snapshots on disk |
-//! | [`network`] | calls to the other managers |
-//! | [`rejoin_guard`] | a manager that starts without a log, and may not vote yet |
-//! | [`store`] | all of that as a [`crate::backend::Backend`] |
+//! | [`append_response`] | Wire format of the AppendEntries response |
+//! | `snapshot_lines` | Line-oriented snapshot encoding for parallel parsing |
+//! | [`log`] | Log, vote and commit index in a redb file, with group commit |
+//! | [`state_machine`] | The planner's in-memory state and its on-disk snapshots |
+//! | [`network`] | RPCs to other managers |
+//! | [`rejoin_guard`] | Keeps a manager without a log from voting too early |
+//! | [`store`] | The [`crate::backend::Backend`] implementation |
 
 pub mod append_response;
 pub mod log;
@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 pub use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf, VoteOf};
 
 openraft::declare_raft_types!(
-    /// The type parameters of our Raft.
+    /// Type configuration for openraft.
     pub Types:
         D = Command,
         R = ApplyResult,
@@ -41,20 +41,20 @@ openraft::declare_raft_types!(
 /// A manager in Raft's membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The address at which the other managers reach it.
+    /// Address at which other managers reach this member.
     pub addr: String,
-    /// Distinguishes several memberships of the same node; see [`rejoin_guard`]. Empty for a manager that has had
-    /// its log from the start.
+    /// Distinguishes successive memberships of the same node; see [`rejoin_guard`]. Empty for a manager that
+    /// has always had its log.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub incarnation: String,
 }
 
-/// openraft with our types.
+/// The openraft handle, specialized for [`Types`].
 pub type Raft = openraft::Raft<Types, state_machine::StateMachine>;
 
 /// The result of a command.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ApplyResult {
-    /// Why the state refused the batch.
+    /// Reason that the batch was rejected, or `None` if it was applied.
     pub refused: Option<RejectedBatch>,
 }

@@ -1,5 +1,4 @@
-//! Writes as values: the request of any manager's HTTP daemon, and the leader's reply. They are forwarded as
-//! JSON.
+//! Write requests and replies, which managers exchange with the leader as JSON.
 
 use crate::config::Rotate;
 use crate::error::Error;
@@ -22,12 +21,12 @@ use std::time::Duration;
 
 /// How long an attachment waits for its address.
 pub(crate) const ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the nodes have to learn where the present tasks are.
+/// Timeout for all nodes to apply the current task endpoints.
 pub(crate) const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a move may take.
+/// Timeout for a store move.
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A write.
+/// A write request executed by the leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)]
@@ -100,7 +99,7 @@ pub enum Request {
         id: ConfigId,
     },
     EditRights(Vec<Step>),
-    /// A new resource gets the id in its metadata.
+    /// Creates or updates a resource. A new resource uses the ID in its metadata.
     PutResource {
         resource: Box<RawResource>,
         mode: PutMode,
@@ -110,7 +109,7 @@ pub enum Request {
     RemoveResource(ResourceKey),
     Deploy(Box<Submission>),
     RaiseFeatureVersion,
-    /// The new task gets the id `fresh`.
+    /// Starts a live migration. The new task gets the ID `fresh`.
     BeginMove {
         task: TaskId,
         node: String,
@@ -122,12 +121,12 @@ pub enum Request {
     GiveUpMove {
         task: TaskId,
     },
-    /// With `dry_run`, the managers only check that they can use the store.
+    /// Moves the state to another store. With `dry_run`, managers only check that they can use it.
     MoveStore {
         to: StoreSpec,
         dry_run: bool,
     },
-    /// A restore has made this generation. The present store takes no more writes.
+    /// Fences the current store because a restore has created `generation`.
     Supersede {
         generation: u64,
     },
@@ -136,44 +135,44 @@ pub enum Request {
         node: NodeId,
         task: TaskId,
     },
-    /// Changes nothing. The reply says up to which index the store must be read.
+    /// A read barrier. The outcome holds the index that the caller must apply before reading.
     Read,
-    /// Changes nothing. The reply comes when all nodes know where the present tasks are.
+    /// Waits until all nodes have applied the current task endpoints, without writing anything.
     Settle,
 }
 
-/// Which credentials for pulls a service gets if its update contains none.
+/// Source of registry credentials for a service update that includes none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RegistryAuthFrom {
-    /// Those of the specification that is replaced.
+    /// Use the credentials from the current spec.
     #[default]
     Spec,
-    /// Those of the specification before that one.
+    /// Use the credentials from the previous spec.
     PreviousSpec,
 }
 
-/// Whether an update returns to the previous specification.
+/// Whether a service update is a rollback.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Rollback {
-    /// Use the given specification.
+    /// Apply the given spec.
     #[default]
     No,
-    /// Return to the previous one, and ignore the given one.
+    /// Restore the previous spec and ignore the given one.
     Previous,
 }
 
-/// The request to attach a container outside services to a cluster network.
+/// Request to attach a standalone container to a cluster network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttachRequest {
-    /// Node of the container; the agent fills it in.
+    /// Node running the container, filled in by the agent.
     pub node: NodeId,
-    /// Id or name of the network.
+    /// Network ID or name.
     pub network: String,
-    /// Id of the container.
+    /// ID of the container to attach.
     pub container_id: ReportedContainerId,
-    /// Name, aliases and short id of the container.
+    /// The container's name, aliases and short ID.
     pub names: Vec<String>,
     /// Requested IPv4 address, or empty.
     pub address: String,
@@ -185,17 +184,17 @@ pub struct AttachRequest {
 /// The attachment of a container to a cluster network.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Attachment {
-    /// The task that stands for the container. Detaching names it.
+    /// ID of the attachment task, which is needed to detach the container.
     pub task: TaskId,
-    /// The network.
+    /// ID of the network.
     pub network_id: NetworkId,
     /// Name of the network.
     pub network_name: String,
-    /// Id of the container.
+    /// ID of the attached container.
     pub container_id: ReportedContainerId,
-    /// Addresses with the prefix length: `10.0.1.7/24`.
+    /// Assigned addresses in CIDR notation, such as `10.0.1.7/24`.
     pub addresses: Vec<String>,
-    /// The container's names in the network.
+    /// The container's DNS names on the network.
     pub names: Vec<String>,
 }
 
@@ -216,14 +215,14 @@ pub enum Reply {
 /// A reply, with the index that a client has to wait for to read its own write.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Outcome {
-    /// Raft index up to which the write is visible.
+    /// Log index at which the write is visible.
     pub index: u64,
-    /// The reply or the refusal.
+    /// The reply, or the reason that the write was rejected.
     pub reply: Result<Reply, Error>,
 }
 
 impl Request {
-    /// Whether Docker's API has this write, so that its clients expect SwarmKit's wording of errors.
+    /// Returns whether this write is part of the Docker API, whose clients expect SwarmKit's error wording.
     pub fn is_dockers(&self) -> bool {
         !matches!(
             self,
@@ -239,8 +238,8 @@ impl Request {
         )
     }
 
-    /// How long a manager waits for the leader's reply. An attachment takes longer, because it waits for its
-    /// address, and so does a request that waits for the nodes.
+    /// Returns how long to wait for the leader's reply, allowing extra time for attachments, settling and
+    /// store moves.
     pub fn timeout(&self, write: Duration) -> Duration {
         match self {
             Self::Attach(_) => write + ADDRESS_TIMEOUT,

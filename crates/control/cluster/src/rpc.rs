@@ -1,4 +1,4 @@
-//! Calls between nodes: TLS connections in both directions, and errors that arrive unchanged.
+//! Inter-node RPC transport: inbound and outbound TLS connections, and lossless error propagation.
 
 pub mod codec;
 pub mod dial;

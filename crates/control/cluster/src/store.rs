@@ -1,5 +1,5 @@
-//! The store: propose changes, read the state, follow it. The embedded Raft ([`crate::raft`]) and etcd ([`crate::etcd`])
-//! stand behind one trait, [`Backend`].
+//! The store API for proposing changes and for reading and watching the state. Embedded Raft
+//! ([`crate::raft`]) and etcd ([`crate::etcd`]) both implement its [`Backend`] trait.
 
 pub mod store_dir;
 mod threads;
@@ -22,8 +22,7 @@ use store_dir::{Description, StoreDir};
 use threads::Threads;
 use tokio::sync::{RwLock, RwLockWriteGuard};
 
-/// After this long without a leader, there must be too few managers: an election takes only a fraction of
-/// this time.
+/// Time without a leader after which quorum is assumed lost. An election takes only a fraction of it.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The store of this manager. Clones are handles to the same store.
@@ -33,7 +32,7 @@ pub struct Store {
     id: NodeId,
     description: Arc<Description>,
     clocks: Arc<Clocks>,
-    /// Shared by all proposals, so that a move can hold them back.
+    /// Read-locked by proposals and write-locked by a store move to block them.
     gate: Arc<RwLock<()>>,
     _threads: Arc<Threads>,
 }
@@ -47,7 +46,7 @@ impl std::ops::Deref for Store {
 }
 
 impl Store {
-    /// Opens the store that the shelf names.
+    /// Opens the current store recorded in `store_dir`.
     pub async fn open(store_dir: &StoreDir, id: NodeId, dialer: Dialer, timing: Timing) -> Result<Self> {
         let own = store_dir.clone();
         let description = blocking(move || own.open()).await?;
@@ -73,40 +72,40 @@ impl Store {
         })
     }
 
-    /// Id of this node.
+    /// Returns this node's ID.
     pub fn id(&self) -> &NodeId {
         &self.id
     }
 
-    /// Raft itself, if this is the embedded store.
+    /// Returns the Raft backend if this is the embedded store.
     pub fn embedded(&self) -> Option<&Embedded> {
         let backend: &dyn Any = &*self.backend;
         backend.downcast_ref()
     }
 
-    /// Which store this is.
+    /// Returns the store's generation and location.
     pub fn description(&self) -> &Description {
         &self.description
     }
 
-    /// The generation to which the state has moved, if it has. This store then has no leader any more.
+    /// Returns the generation that superseded this store, if any. A superseded store has no leader.
     pub fn moved_to(&self) -> Option<u64> {
         Some(moved_to(&self.read()))
             .filter(|generation| *generation > self.description.generation)
             .or_else(|| self.successor())
     }
 
-    /// The clocks of the other nodes.
+    /// Returns the clock readings from other nodes.
     pub fn clocks(&self) -> &Clocks {
         &self.clocks
     }
 
-    /// By how many milliseconds the cluster's clock is ahead of this node's.
+    /// Returns how many milliseconds the cluster clock is ahead of the local clock.
     pub fn clock_offset(&self) -> i64 {
         clock::offset(&self.read(), &self.id, &self.voters(), |node| self.clocks.ahead(node))
     }
 
-    /// The cluster's time. All times in the store come from here.
+    /// Returns the cluster time, which is the source of all timestamps in the store.
     pub fn now(&self) -> Timestamp {
         let own = Timestamp::now();
         own.checked_add(SignedDuration::from_millis(self.clock_offset())).unwrap_or(own)
@@ -119,17 +118,17 @@ impl Store {
         match reached {
             Ok(Ok(_)) => Ok(()),
             _ => {
-                Err(Error::unavailable(format!("this manager did not catch up with change {index} in time")))
+                Err(Error::unavailable(format!("timed out waiting for this manager to apply change {index}")))
             }
         }
     }
 
-    /// Whether this node leads.
+    /// Returns whether this node is the leader.
     pub fn leads(&self) -> bool {
         self.elected().is_some_and(|leader| leader == self.id) && self.moved_to().is_none()
     }
 
-    /// The leader as this node sees it, with its address.
+    /// Returns the current leader's ID and address, as seen by this node.
     pub fn leader(&self) -> Option<RemoteManager> {
         let leader = self.elected().filter(|_| self.moved_to().is_none())?;
         self.members().into_iter().find(|member| member.node_id == leader)
@@ -145,39 +144,40 @@ impl Store {
             if Instant::now() >= deadline || self.moved_to().is_some() {
                 return Err(self.explain(Error::no_leader()));
             }
-            // The answer also depends on the clock, so there is no event to wait for.
+            // Poll, because leadership also depends on elapsed time and has no event to wait for.
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    /// How long a write may wait for a leader: only as long as the others may still be electing one.
+    /// Returns how much longer a write should wait for a possible election to finish.
     pub fn leader_timeout(&self) -> Duration {
         LEADERLESS_TIMEOUT.saturating_sub(self.leaderless())
     }
 
-    /// Docker's words for a missing leader blame the managers. With etcd, they are replaced by the cause.
+    /// Replaces Docker's "no leader" message, which suggests lost manager quorum, with the actual cause when
+    /// using etcd.
     pub fn explain(&self, error: Error) -> Error {
         if !error.is_no_leader || self.embedded().is_some() {
             return error;
         }
-        let reason =
-            self.problem().unwrap_or_else(|| "the manager that has the lease in etcd does not answer".into());
+        let reason = self
+            .problem()
+            .unwrap_or_else(|| "the manager holding the etcd leader lease is not responding".into());
         Error::unavailable(format!("The swarm does not have a leader: {reason}"))
     }
 
-    /// Checks that this node leads, and waits until it has applied every acknowledged write. A new leader may
-    /// have some of them only in its log.
+    /// Confirms that this node is the leader and waits until it has applied every acknowledged write. A new
+    /// leader may have unapplied entries in its log.
     pub async fn confirm(&self) -> Result<()> {
         self.barrier().await?;
         self.moved_to().map_or(Ok(()), |_| Err(Error::no_leader()))
     }
 
-    /// Writes changes to the store, all or none. Only the leader can do it. Returns the index at which they
-    /// are visible.
+    /// Atomically commits `changes` and returns the index at which they are visible. Leader only.
     pub async fn propose(&self, changes: Vec<Change>) -> Result<u64, ProposeError> {
         let _open = self.gate.read().await;
         let index = self.write(gantry_planner::upgrade::encode(&self.read(), changes), None).await?;
-        // A new leader may only have learnt now that the state has moved before this batch.
+        // A new leader may only now have applied a store move that precedes this batch.
         self.moved_to().map_or(Ok(index), |_| Err(ProposeError::NoLeader))
     }
 
@@ -188,7 +188,7 @@ impl Store {
         self.append(Command { at: self.now(), changes: Arc::new(changes), after }).await
     }
 
-    /// Holds back all other proposals of this manager, and returns the state after the last one.
+    /// Blocks all other proposals on this manager and returns a guard holding the final state.
     pub async fn freeze(&self) -> Result<FreezeGuard<'_>, ProposeError> {
         let closed = self.gate.write().await;
         self.write(Vec::new(), None).await?;
@@ -199,16 +199,16 @@ impl Store {
     }
 }
 
-/// A store whose proposals wait until this is dropped.
+/// Guard that blocks proposals until it is dropped.
 pub struct FreezeGuard<'s> {
     store: &'s Store,
-    /// Its state.
+    /// The state at the time of the freeze.
     pub state: Arc<State>,
     _closed: RwLockWriteGuard<'s, ()>,
 }
 
 impl FreezeGuard<'_> {
-    /// Writes one more batch. It is refused if another leader has written meanwhile.
+    /// Commits a final batch, which is rejected if another leader has written since the freeze.
     pub async fn end_with(self, changes: Vec<Change>) -> Result<u64, ProposeError> {
         self.store.write(changes, Some(self.state.index())).await
     }

@@ -1,5 +1,5 @@
-//! Simulated agents. Each joins with a key of its own, keeps a TLS connection with its session, sends heartbeats, and reports
-//! that its tasks have done what they were told.
+//! Simulated agents. Each joins with its own key, holds a session over TLS, sends heartbeats and reports that
+//! its tasks have reached their desired state.
 
 use crate::Outcome;
 use gantry_cluster::identity::files::NodeIdentity;
@@ -26,7 +26,7 @@ mod proto {
     tonic::include_proto!("gantry.cluster.v1");
 }
 
-/// So many agents join at the same time.
+/// Maximum number of agents joining concurrently.
 const JOIN_CONCURRENCY: usize = 64;
 
 /// Runs agents until the process is killed.
@@ -43,7 +43,7 @@ pub async fn run(leader: &str, token: &str, numbers: std::ops::Range<u32>) -> Ou
             loop {
                 let ended = session(&leader, &config, number, &mut turn).await;
                 if let Some(error) = ended.err().filter(|_| number % 500 == 0) {
-                    eprintln!("agent {number} opens a new session: {error}");
+                    eprintln!("agent {number} is reconnecting: {error}");
                 }
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }
@@ -57,8 +57,8 @@ async fn connect(addr: &str, config: Arc<ClientConfig>) -> Outcome<Channel> {
     stream.set_nodelay(true)?;
     let connector = tokio_rustls::TlsConnector::from(config);
     let mut stream = Some(TokioIo::new(connector.connect("swarm-manager".try_into()?, stream).await?));
-    let once = tower::service_fn(move |_| std::future::ready(stream.take().ok_or("the connection is lost")));
-    // The pings are those of real agents.
+    let once = tower::service_fn(move |_| std::future::ready(stream.take().ok_or("connection lost")));
+    // Use the same keepalive interval as real agents.
     let endpoint = Endpoint::from_static("http://manager").http2_keep_alive_interval(Duration::from_secs(2));
     Ok(endpoint.connect_with_connector(once).await?)
 }
@@ -99,7 +99,7 @@ async fn session<T>(leader: &str, config: &Arc<ClientConfig>, number: u32, turn:
                 statuses.into_iter().try_for_each(|status| reports.send(status))?;
                 applied.send_replace(message.index);
             }
-            message = messages.message().await?.ok_or("the leader has ended the session")?;
+            message = messages.message().await?.ok_or("the leader closed the session")?;
         }
     };
     tokio::select! {
@@ -109,7 +109,7 @@ async fn session<T>(leader: &str, config: &Arc<ClientConfig>, number: u32, turn:
     }
 }
 
-/// Like a real agent, it also says at once that it has applied a message.
+/// Sends a heartbeat every `period` and, like a real agent, immediately after applying a message.
 async fn beat(
     mut client: DispatcherClient<Channel>,
     id: &str,
@@ -125,7 +125,7 @@ async fn beat(
         let (applied, clock) = (*index.borrow_and_update(), jiff::Timestamp::now().as_millisecond());
         let (session_id, paths, loads) = (id.into(), b"[]".to_vec(), b"[]".to_vec());
         beats.send(HeartbeatRequest { session_id, paths, silent: Vec::new(), applied, loads, clock }).await?;
-        replies.message().await?.ok_or("the leader takes no more heartbeats")?;
+        replies.message().await?.ok_or("the leader closed the heartbeat stream")?;
     }
 }
 
@@ -142,7 +142,7 @@ async fn report(
     Ok(())
 }
 
-/// The tasks of a whole assignment, or the new and changed ones.
+/// All tasks in a full assignment, or the added and changed tasks in a delta.
 #[derive(Deserialize)]
 struct Tasks {
     #[serde(default, rename = "Tasks", alias = "put")]
@@ -163,7 +163,7 @@ struct AssignedTask {
     status: TaskStatus,
 }
 
-/// What the tasks of a message become; `None` if it has no orders.
+/// Returns the task statuses to report in response to `message`, or `None` if it carries no assignment.
 fn statuses(message: &SessionMessage) -> Outcome<Option<Vec<(TaskId, TaskStatus)>>> {
     let tasks: Tasks = match (message.assignment.as_slice(), message.changes.as_slice()) {
         ([], []) => return Ok(None),

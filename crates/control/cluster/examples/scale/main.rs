@@ -1,12 +1,13 @@
-//! `cargo xtask bench cluster`: three real managers against simulated agents on real connections, on each store.
+//! Scale benchmark (`cargo xtask bench cluster`): three real managers serve simulated agents over real
+//! connections, once per store backend.
 //!
-//! `scale AGENTS TASKS [embedded|etcd]`. For each store one process is the leader and measures itself. The other managers and
-//! the agents are its children.
+//! Usage: `scale AGENTS TASKS [embedded|etcd]`. For each backend, one process acts as the leader and measures
+//! its own resource usage. The other managers and the agents are its child processes.
 
 mod agents;
 #[path = "../../tests/integration/lab/mod.rs"]
 mod lab;
-/// The generated clients look for their codec here.
+/// Provides the codec at the path that the generated clients expect.
 #[path = "../../src/rpc"]
 mod rpc {
     pub mod codec;
@@ -26,9 +27,9 @@ use std::time::{Duration, Instant};
 
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// A lost node's tasks move after four of these.
+/// A lost node's tasks are rescheduled after four intervals.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1500);
-/// One service has a twentieth of the tasks, and a twentieth of the nodes is lost.
+/// Each service owns 1/20 of the tasks, and 1/20 of the nodes fail.
 const SAMPLE_DIVISOR: u32 = 20;
 const IDLE_DURATION: Duration = Duration::from_secs(10);
 const WRITE_DURATION: Duration = Duration::from_secs(5);
@@ -45,13 +46,13 @@ async fn main() -> Outcome {
         [agents, tasks, store] => lead(agents.parse()?, tasks.parse()?, store).await,
         [agents, tasks] => ["embedded", "etcd"].into_iter().try_for_each(|store| {
             let status = Process::start(&[agents, tasks, store])?.0.wait()?;
-            if status.success() { Ok(()) } else { Err(format!("the run on {store} has failed").into()) }
+            if status.success() { Ok(()) } else { Err(format!("the {store} benchmark failed").into()) }
         }),
         _ => Err("usage: scale AGENTS TASKS [embedded|etcd]".into()),
     }
 }
 
-/// This program again. It is killed on drop.
+/// A child process running this executable, killed on drop.
 struct Process(Child);
 
 impl Process {
@@ -85,7 +86,7 @@ async fn follow(leader: &str, token: &str) -> Outcome {
 
 async fn lead(agents: u32, tasks: u32, store: &str) -> Outcome {
     println!("\n### {store}: {agents} agents, {tasks} tasks, a heartbeat every {HEARTBEAT_INTERVAL:?}\n");
-    // The folders of the children are removed with this one.
+    // Child processes create their directories under this one, so they are cleaned up with it.
     let dir = tempfile::tempdir()?;
     let etcd = (store == "etcd").then(|| lab::new_etcd(&[]));
     let leader = Machine::with("leader", Timing::default()).await;
@@ -140,19 +141,19 @@ async fn lead(agents: u32, tasks: u32, store: &str) -> Outcome {
     drop(doomed);
     until(cluster, |state| nodes_in(state, NodeState::Down) >= lost as usize).await?;
     until(cluster, |state| have(state, tasks, TaskState::Assigned)).await?;
-    step.end(&format!("{lost} nodes are lost, and their tasks are placed anew"))?;
+    step.end(&format!("{lost} nodes fail and their tasks are rescheduled"))?;
     until(cluster, |state| have(state, tasks, TaskState::Running)).await?;
-    step.end("the same, until these run")?;
+    step.end("same, until the rescheduled tasks are running")?;
     let peaks = managers.iter().map(|manager| megabytes(&manager.0.id().to_string(), "VmHWM"));
     println!(
-        "\nMost memory: leader {} MB, followers {:?} MB.",
+        "\nPeak memory: leader {} MB, followers {:?} MB.",
         megabytes("self", "VmHWM")?,
         peaks.collect::<Outcome<Vec<_>>>()?
     );
     Ok(())
 }
 
-/// Users' writes, which the leader takes one at a time.
+/// Measures the throughput of API writes, which the leader serializes.
 async fn write(cluster: &Cluster) -> Outcome {
     let (step, mut count) = (Step::begin()?, 0);
     while step.at.elapsed() < WRITE_DURATION {
@@ -162,7 +163,7 @@ async fn write(cluster: &Cluster) -> Outcome {
         cluster.remove_config(id.as_str()).await?;
         count += 2;
     }
-    step.end(&format!("{} writes a second, one after the other", count / WRITE_DURATION.as_secs()))
+    step.end(&format!("{} sequential writes per second", count / WRITE_DURATION.as_secs()))
 }
 
 fn service(number: u32, image: &str, replicas: u32) -> ServiceSpec {
@@ -194,7 +195,7 @@ fn nodes_in(state: &State, wanted: NodeState) -> usize {
     state.nodes().iter().filter(|node| node.status.state == wanted).count()
 }
 
-/// Whether the nodes that answer have so many tasks, and each has come so far.
+/// Returns whether the ready nodes hold exactly `count` active tasks, all in state `least` or later.
 fn have(state: &State, count: u32, least: TaskState) -> bool {
     let ready = || state.nodes().iter().filter(|node| node.status.state == NodeState::Ready);
     let mut tasks = ready().flat_map(|node| state.tasks_of_node(&node.id));
@@ -202,7 +203,8 @@ fn have(state: &State, count: u32, least: TaskState) -> bool {
         && (least == TaskState::Assigned || tasks.all(|task| task.status.state >= least))
 }
 
-/// Waits for a state. Looking takes a twentieth of the time at most, and counts as the leader's work.
+/// Polls until `is_reached` holds. Polling is limited to about 5% of the time because it counts toward the
+/// leader's CPU usage.
 async fn until(cluster: &Cluster, is_reached: impl Fn(&State) -> bool) -> Outcome {
     let (begun, mut led) = (Instant::now(), Instant::now());
     while begun.elapsed() < Duration::from_secs(600) {
@@ -210,7 +212,7 @@ async fn until(cluster: &Cluster, is_reached: impl Fn(&State) -> bool) -> Outcom
         if cluster.log_state().is_some_and(|log| log.leads) {
             led = looked;
         } else if led.elapsed() > IDLE_DURATION {
-            return Err("another manager leads now".into());
+            return Err("leadership moved to another manager".into());
         }
         if cluster.known_state().is_some_and(|state| is_reached(&state)) {
             return Ok(());
@@ -220,10 +222,10 @@ async fn until(cluster: &Cluster, is_reached: impl Fn(&State) -> bool) -> Outcom
         )
         .await;
     }
-    Err("a step has not ended within ten minutes".into())
+    Err("step timed out after 10 minutes".into())
 }
 
-/// The beginning of a line of the table.
+/// Wall-clock and CPU time at the start of a benchmark step.
 struct Step {
     at: Instant,
     cpu: f64,

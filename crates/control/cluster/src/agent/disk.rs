@@ -1,10 +1,8 @@
-//! The agent's files: the last assignment and the observed statuses, so that a node can start without a
-//! manager.
+//! Persists the latest assignment and task statuses so that a node can start without a manager.
 //!
-//! `agent.json` holds the complete state, and `agent.log` the changes since then, with one record for each.
-//! So the cost of one more task does not depend on how many there are. When the log has become as long as
-//! `agent.json`, the complete state is written again. It names a new log, so records of the old log are
-//! ignored.
+//! `agent.json` holds a full snapshot, and `agent.log` holds one record per subsequent change, so the cost of
+//! a write is independent of the number of tasks. When the log grows to the size of `agent.json`, a new
+//! snapshot is written. Each snapshot has a fresh log ID, so records from the previous log are ignored.
 
 use super::{Agent, ReceivedAssignment};
 use crate::assignment::AssignmentChange;
@@ -24,42 +22,42 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The names under which the vault seals the file and its records. They are part of the format.
+/// Keystore labels for sealing the snapshot and log records. They are part of the on-disk format.
 const ASSIGNMENT_SEAL_LABEL: &str = "this node's orders";
 const RECORD_SEAL_LABEL: &str = "a change of this node's orders";
-/// Version of the format, for the log's records too.
+/// Format version of both the snapshot and the log records.
 const FORMAT: u32 = 1;
-/// Reports within this time are written together.
+/// Window in which status reports are batched into one write.
 const WRITE_BATCH_DELAY: Duration = Duration::from_millis(100);
-/// A log that is shorter than this never causes a new complete file.
+/// Minimum log size before a new snapshot is written.
 const MIN_COMPACTION_BYTES: usize = 64 << 10;
 
 /// The content of `agent.json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct AgentFile<A = Assignment> {
-    /// Version of the format.
+    /// On-disk format version.
     pub format: u32,
     /// The last assignment.
     #[serde(rename = "orders")]
     pub assignment: A,
     /// The last observed status of each task.
     pub statuses: BTreeMap<TaskId, TaskStatus>,
-    /// Name of the log whose records belong to this file.
+    /// ID of the log whose records apply on top of this snapshot.
     #[serde(default)]
     pub log: String,
 }
 
-/// One record of the log.
+/// A record in `agent.log`.
 #[derive(Serialize, Deserialize)]
 struct Record {
     log: String,
     #[serde(rename = "orders")]
     assignment: AssignmentChange,
-    /// `None` means that the task's status is forgotten.
+    /// Changed statuses. `None` removes the task's status.
     statuses: BTreeMap<TaskId, Option<TaskStatus>>,
 }
 
-/// The last content that this process has written to disk, if it is known.
+/// The state this process last wrote to disk, or `None` if unknown.
 #[derive(Default)]
 pub struct Disk(Option<PersistedState>);
 
@@ -68,11 +66,11 @@ struct PersistedState {
     statuses: BTreeMap<TaskId, TaskStatus>,
     log: String,
     file: File,
-    /// How many more bytes the log may get.
+    /// Bytes that can still be appended before the log is compacted.
     remaining_bytes: usize,
 }
 
-/// Reads the files, if there are any. Blocks.
+/// Loads the snapshot and replays the log, or returns `None` if there is no snapshot. Performs blocking I/O.
 pub fn load(dir: &Path, keystore: &Keystore) -> Result<Option<AgentFile>> {
     let path = dir.join("agent.json");
     let operation = || format!("read {}", path.display());
@@ -84,7 +82,7 @@ pub fn load(dir: &Path, keystore: &Keystore) -> Result<Option<AgentFile>> {
     let log = log_path(dir);
     let records = read(&log).map_err(|e| Error::from_cause(format!("read {}", log.display()), &e))?;
     let mut rest = records.as_deref().unwrap_or_default();
-    // The last record may be incomplete. Then its write was never confirmed to anyone.
+    // A truncated final record is safe to ignore because its write was never acknowledged.
     while let Some(record) = next_record(&mut rest, keystore).filter(|record| record.log == saved.log) {
         record.assignment.apply(&mut saved.assignment);
         for (task, status) in record.statuses {
@@ -109,7 +107,7 @@ fn log_path(dir: &Path) -> PathBuf {
     dir.join("agent.log")
 }
 
-/// A record is its length and its sealed bytes.
+/// Decodes the next length-prefixed, sealed record and advances `rest`.
 fn next_record(rest: &mut &[u8], keystore: &Keystore) -> Option<Record> {
     let (length, behind) = rest.split_first_chunk::<4>()?;
     let (sealed, behind) = behind.split_at_checked(u32::from_le_bytes(*length) as usize)?;
@@ -117,8 +115,8 @@ fn next_record(rest: &mut &[u8], keystore: &Keystore) -> Option<Record> {
     crate::json::from_slice(&keystore.unseal(RECORD_SEAL_LABEL, sealed.to_vec()).ok()?).ok()
 }
 
-/// Writes the newest assignment and reports. Returns when they are durable. Only one writer runs at a time,
-/// so the newest data is written last.
+/// Durably writes the latest assignment and statuses. Writes are serialized, so older data never overwrites
+/// newer data.
 pub async fn save(agent: &Agent) -> Result<()> {
     let shared = &agent.shared;
     let mut disk = Arc::clone(&shared.disk).lock_owned().await;
@@ -126,7 +124,7 @@ pub async fn save(agent: &Agent) -> Result<()> {
     let statuses = shared.reports.all();
     let (dir, keystore) = (shared.config.dir.clone(), shared.config.keystore.clone());
     let written = gantry_task::spawn_blocking(move || disk.write(&dir, &keystore, received, statuses));
-    written.await.map_err(|e| Error::from_cause("write the agent's file", &e))?
+    written.await.map_err(|e| Error::from_cause("write the agent state file", &e))?
 }
 
 impl Disk {
@@ -137,12 +135,12 @@ impl Disk {
         received: Arc<ReceivedAssignment>,
         statuses: BTreeMap<TaskId, TaskStatus>,
     ) -> Result<()> {
-        // After a failure the content of the disk is unknown, so the next call writes the complete state.
+        // After a failure the on-disk state is unknown, so the next call writes a full snapshot.
         let written = match self.0.take() {
             Some(written) if written.remaining_bytes > 0 => written.append(keystore, received, statuses),
             _ => PersistedState::begin(dir, keystore, received, statuses),
         };
-        self.0 = Some(written.map_err(|e| Error::from_cause("write the agent's file", &e))?);
+        self.0 = Some(written.map_err(|e| Error::from_cause("write the agent state file", &e))?);
         Ok(())
     }
 }
@@ -191,8 +189,8 @@ impl PersistedState {
     }
 }
 
-/// Writes observed statuses to disk until the agent stops. The worker itself writes an assignment before it
-/// follows it.
+/// Persists status changes until the agent stops. Assignments are persisted by the worker before it applies
+/// them.
 pub async fn keep(agent: Agent) {
     let mut changes = agent.shared.reports.changes();
     loop {
@@ -203,7 +201,7 @@ pub async fn keep(agent: Agent) {
         tokio::time::sleep(WRITE_BATCH_DELAY).await;
         changes.borrow_and_update();
         if let Err(error) = save(&agent).await {
-            tracing::error!(%error, "this node would start with old reports");
+            tracing::error!(%error, "failed to persist task statuses; they will be stale if this node restarts");
         }
     }
 }
@@ -249,7 +247,7 @@ mod tests {
         std::fs::write(log_path(dir.path()), &log[..log.len() - 5]).expect("cut");
         let read = load(dir.path(), &keystore).expect("read").expect("something");
         assert_eq!(read.assignment, received(1001).assignment);
-        // The log does not grow for ever, and old records do not count after a new complete file.
+        // The log size is bounded, and records that predate a new snapshot are ignored.
         for round in 0..20 {
             let state = if round % 2 == 0 { TaskState::Starting } else { TaskState::Running };
             assert!(save(1000, state) < 2 << 20);

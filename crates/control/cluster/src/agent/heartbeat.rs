@@ -1,4 +1,4 @@
-//! The way of an agent's heartbeats to the leader.
+//! Heartbeat transport from an agent to the leader.
 
 use crate::proto::dispatcher_client::DispatcherClient;
 use crate::proto::{HeartbeatReply, HeartbeatRequest};
@@ -7,16 +7,16 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-/// Carries the heartbeats of one session.
+/// Heartbeat transport for one session.
 pub enum HeartbeatSender {
-    /// One call for all of them.
+    /// A single streaming RPC for all heartbeats.
     Stream(mpsc::Sender<HeartbeatRequest>, Box<Streaming<HeartbeatReply>>),
-    /// A call for each, because the leader is of an older release.
+    /// One unary RPC per heartbeat, for leaders running an older release.
     Calls(DispatcherClient<Channel>),
 }
 
 impl HeartbeatSender {
-    /// Finds out what the leader understands.
+    /// Opens a heartbeat stream, falling back to unary RPCs if the leader does not support it.
     pub async fn open(channel: Channel) -> Result<Self, Status> {
         let (mut client, (beats, stream)) = (DispatcherClient::new(channel), mpsc::channel(1));
         match client.heartbeats(ReceiverStream::new(stream)).await {
@@ -26,17 +26,18 @@ impl HeartbeatSender {
         }
     }
 
-    /// Sends a heartbeat, and waits for its reply. After this was cancelled, the next reply would belong to an older heartbeat.
+    /// Sends a heartbeat and waits for the reply. Not cancel safe: after cancellation, the next call would
+    /// receive the previous heartbeat's reply.
     pub async fn beat(&mut self, request: HeartbeatRequest) -> Result<HeartbeatReply, Status> {
         match self {
             Self::Calls(client) => Ok(client.heartbeat(request).await?.into_inner()),
             Self::Stream(beats, replies) => {
-                // If the call has ended, its replies say why.
+                // If the RPC has ended, the reply stream yields the error.
                 let _ = beats.send(request).await;
                 replies
                     .message()
                     .await?
-                    .ok_or_else(|| Status::unavailable("the leader takes no more heartbeats"))
+                    .ok_or_else(|| Status::unavailable("the leader closed the heartbeat stream"))
             }
         }
     }

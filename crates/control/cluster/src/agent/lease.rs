@@ -1,33 +1,36 @@
-//! This node's lease, without which no singleton runs here. [`gantry_planner::lease`] has the reasoning.
+//! The lease that this node must hold to run singleton tasks. See [`gantry_planner::lease`] for the design.
 
 use crate::executor::Executor;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// The longest time between two heartbeats of a node with singletons. So most of the lease is left when a leader dies.
+/// Maximum heartbeat interval on a node with singletons, chosen so that most of the lease remains if the
+/// leader fails.
 pub const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
-/// A lease is not extended by less, and nothing starts with less left.
+/// Smallest lease extension that is applied, and the minimum remaining time needed to start a singleton.
 const MIN_EXTENSION: Duration = Duration::from_secs(1);
 
-/// The end of the lease. Clones share it.
+/// Lease expiry time, shared between clones.
 #[derive(Debug, Clone, Default)]
 pub struct Lease(watch::Sender<Option<Instant>>);
 
 impl Lease {
-    /// Takes what the leader has granted.
+    /// Extends the lease to the deadline granted by the leader.
     pub fn extend(&self, until: Instant, executor: &dyn Executor) {
         if self.0.borrow().is_some_and(|end| until < end + MIN_EXTENSION) {
             return;
         }
         match executor.extend_lease(until) {
             Ok(()) => drop(self.0.send_replace(Some(until))),
-            Err(error) => tracing::error!(%error, "the singletons of this node will be stopped"),
+            Err(error) => {
+                tracing::error!(%error, "failed to extend the lease; singleton tasks on this node will be stopped")
+            }
         }
     }
 
     /// Waits until the node has a lease.
     pub async fn held(&self) {
-        // This is a sender, so the channel stays open.
+        // Cannot fail: `self` holds the sender.
         drop(self.0.subscribe().wait_for(|end| *end > Some(Instant::now() + MIN_EXTENSION)).await);
     }
 }

@@ -1,4 +1,5 @@
-//! Sends the logs of this node's tasks to the leader on request, and removes those of runs that have left the history.
+//! Streams task logs to the leader on request, and removes the logs of runs that were pruned from the
+//! history.
 
 use super::Agent;
 use crate::error::{Error, Result};
@@ -16,22 +17,23 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-/// Messages in one part.
+/// Maximum number of messages per `LogPart`.
 const BATCH_SIZE: usize = 64;
-/// Parts that may wait for a slow reader.
+/// Number of batches buffered for a slow reader.
 const BACKLOG: usize = 8;
-/// The shortest time between two sweeps. After a long sweep, the pause is `SWEEP_IDLE_FACTOR` times as long as that.
+/// Minimum interval between sweeps. A slow sweep extends it to `SWEEP_IDLE_FACTOR` times the sweep's
+/// duration.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 const SWEEP_IDLE_FACTOR: u32 = 200;
-/// So many runs are asked about in one call.
+/// Maximum number of run IDs per `PastRuns` RPC.
 const MAX_RUNS_PER_CALL: usize = 10_000;
 
 type Messages = Pin<Box<dyn Stream<Item = LogMessage> + Send>>;
 
-/// Reads the logs and sends them, until all are sent or the reader is gone.
+/// Streams the requested logs to the leader until they end or the client disconnects.
 pub async fn publish(agent: Agent, channel: Channel, order: NodeLogRequest) {
     let (sender, parts) = mpsc::channel(BACKLOG);
-    // The first part names the request that this answers.
+    // The first part identifies the subscription.
     let hello = LogPart { subscription: order.subscription.clone(), messages: b"[]".to_vec() };
     if sender.send(hello).await.is_err() {
         return;
@@ -55,7 +57,7 @@ pub async fn publish(agent: Agent, channel: Channel, order: NodeLogRequest) {
     let sent = client.publish_logs(ReceiverStream::new(parts));
     tokio::pin!(sent);
     tokio::select! {
-        // The leader answers early if its reader is gone.
+        // The leader responds early if its client disconnects.
         _ = &mut sent => {}
         () = reader => drop(sent.await),
         () = agent.shared.stop.cancelled() => {}
@@ -67,7 +69,7 @@ async fn read(agent: &Agent, task: &Task, order: &NodeLogRequest) -> Messages {
     let stream = match agent.shared.config.executor.logs(task, &order.options).await {
         Ok(stream) => stream,
         Err(error) => {
-            tracing::warn!(task = %task.id, %error, "no logs of a task");
+            tracing::warn!(task = %task.id, %error, "failed to open task logs");
             return Box::pin(futures_util::stream::empty());
         }
     };
@@ -83,7 +85,7 @@ async fn read(agent: &Agent, task: &Task, order: &NodeLogRequest) -> Messages {
                 data: chunk.data,
             }),
             Err(error) => {
-                tracing::warn!(task = %task_id, %error, "reading the logs of a task failed");
+                tracing::warn!(task = %task_id, %error, "failed to read task logs");
                 None
             }
         };
@@ -91,7 +93,8 @@ async fn read(agent: &Agent, task: &Task, order: &NodeLogRequest) -> Messages {
     }))
 }
 
-/// Removes the logs of past runs until the agent stops. The managers alone know the history.
+/// Periodically removes the logs of pruned runs until the agent stops. Queries the leader because only
+/// managers have the run history.
 pub async fn sweep(agent: Agent) {
     let executor = &agent.shared.config.executor;
     let sweeps = async {
@@ -104,7 +107,7 @@ pub async fn sweep(agent: Agent) {
             for runs in logged.chunks(MAX_RUNS_PER_CALL) {
                 match past(&agent, runs).await {
                     Ok(runs) => executor.forget_runs(runs).await,
-                    Err(error) => tracing::debug!(%error, "the logs of past runs stay for now"),
+                    Err(error) => tracing::debug!(%error, "failed to query pruned runs; keeping their logs"),
                 }
             }
         }
@@ -113,12 +116,13 @@ pub async fn sweep(agent: Agent) {
 }
 
 async fn past(agent: &Agent, runs: &[RunId]) -> Result<Vec<RunId>> {
-    let data = serde_json::to_vec(runs).map_err(|e| Error::from_cause("ask for past runs", &e))?;
+    let data =
+        serde_json::to_vec(runs).map_err(|e| Error::from_cause("encode the query for pruned runs", &e))?;
     let asked = agent.calls().call(|channel| {
         let data = data.clone();
         async move { DispatcherClient::new(channel).past_runs(Payload { data }).await }
     });
     let reply = tokio::time::timeout(MIN_SWEEP_INTERVAL, asked).await.map_err(|_| Error::no_leader())??;
     crate::json::from_slice(&reply.get_ref().data)
-        .map_err(|e| Error::from_cause("read the leader's answer", &e))
+        .map_err(|e| Error::from_cause("decode the leader's response", &e))
 }

@@ -1,14 +1,14 @@
-//! Makes this node's networks match its assignment, in parallel to the tasks. So a task does not wait for
-//! changes that only other tasks need.
+//! Reconciles this node's networks with its assignment. This runs concurrently with tasks, so a task never
+//! waits for network changes that it does not need.
 
 use super::Agent;
 use std::time::Duration;
 
-/// Pause before a failed attempt is repeated.
+/// Delay before retrying a failed reconciliation.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Follows the worker until the agent stops. Changes that arrive during an attempt are applied together
-/// afterwards.
+/// Reconciles networks after each assignment that the worker applies, until the agent stops. Changes arriving
+/// during a pass are coalesced into the next one.
 pub async fn run(agent: Agent) {
     let mut followed = agent.shared.followed.subscribe();
     // The worker may have published an index before this task subscribed.
@@ -26,7 +26,7 @@ pub async fn run(agent: Agent) {
                     break;
                 }
                 Err(error) => {
-                    tracing::error!(%error, "making the swarm's networks on this node failed; trying again");
+                    tracing::error!(%error, "failed to set up swarm networks on this node; retrying");
                 }
             }
             tokio::select! {

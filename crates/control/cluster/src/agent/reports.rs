@@ -1,4 +1,4 @@
-//! Reports: the observed statuses of this node's tasks, and which of them the leader has not confirmed yet.
+//! Tracks the observed status of local tasks and which statuses the leader has yet to acknowledge.
 
 use gantry_model::id::TaskId;
 use gantry_model::task::{Task, TaskState, TaskStatus, TaskVolume};
@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
-/// No decision waits for the states before `Ready`. They are told only if they last so long, because each report is an entry of
-/// the managers' log.
+/// States before `Ready` are only reported if they last this long. No decision depends on them, and each
+/// report costs an entry in the replicated log.
 const TRANSIENT_STATE_DELAY: Duration = Duration::from_millis(100);
 
-/// All reports.
+/// Status reports for all tasks on this node.
 pub struct Reports {
     inner: Mutex<Inner>,
     unsent: Notify,
@@ -26,7 +26,7 @@ struct Inner {
 }
 
 impl Reports {
-    /// Starts with the statuses from before a restart.
+    /// Creates a tracker seeded with the statuses persisted before a restart.
     pub fn new(known: BTreeMap<TaskId, TaskStatus>) -> Self {
         Self {
             inner: Mutex::new(Inner { known, unsent: BTreeSet::new() }),
@@ -40,12 +40,13 @@ impl Reports {
         self.inner.lock()
     }
 
-    /// The last observed status of a task.
+    /// Returns the last observed status of a task.
     pub fn get(&self, task: &TaskId) -> Option<TaskStatus> {
         self.lock().known.get(task).cloned()
     }
 
-    /// Records an observation. A state never goes backwards, and a repeated one keeps its first timestamp.
+    /// Records a status. Transitions to an earlier state are ignored, and a repeated state keeps its original
+    /// timestamp.
     pub fn put(&self, task: &TaskId, mut status: TaskStatus) {
         {
             let mut inner = self.lock();
@@ -64,7 +65,7 @@ impl Reports {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Forgets a task that was removed from the cluster.
+    /// Drops the status of a task that was removed from the cluster.
     pub fn forget(&self, task: &TaskId) {
         {
             let mut inner = self.lock();
@@ -75,14 +76,14 @@ impl Reports {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Forgets all tasks but these.
+    /// Drops the status of every task not in `tasks`.
     pub fn retain(&self, tasks: &BTreeSet<TaskId>) {
         let mut inner = self.lock();
         inner.known.retain(|task, _| tasks.contains(task));
         inner.unsent.retain(|task| tasks.contains(task));
     }
 
-    /// All statuses, for the disk.
+    /// Returns a copy of all statuses for persistence.
     pub fn all(&self) -> BTreeMap<TaskId, TaskStatus> {
         self.lock().known.clone()
     }
@@ -113,7 +114,7 @@ impl Reports {
         }
     }
 
-    /// Waits for an unsent report of this state, or a later one.
+    /// Waits for an unsent report in `state` or a later state.
     async fn until_unsent(&self, state: TaskState) {
         let is_there = || {
             let inner = self.lock();
@@ -124,7 +125,7 @@ impl Reports {
         }
     }
 
-    /// Notes that the leader has stored these reports.
+    /// Records that the leader has committed these reports.
     pub fn confirm(&self, reports: &[(TaskId, TaskStatus)]) {
         let inner = self.lock();
         for (task, status) in reports {
@@ -134,22 +135,22 @@ impl Reports {
         }
     }
 
-    /// Waits until the managers know the names and ids of all volumes that a task has reported.
+    /// Waits until the managers have stored the name and ID of every volume that the task reported.
     pub async fn volumes_recorded(&self, task: &Task) {
         let is_known =
             |own: &TaskVolume| task.volumes.iter().any(|it| it.name == own.name && it.id == own.id);
         if self.get(&task.id).is_some_and(|status| !status.volumes().iter().all(is_known)) {
-            // This holds the sender, so the channel stays open.
+            // Cannot fail: `self` holds the sender.
             drop(self.recorded.subscribe().wait_for(|tasks| tasks.contains(&task.id)).await);
         }
     }
 
-    /// Returns reports that could not be sent.
+    /// Requeues reports that could not be sent.
     pub fn give_back(&self, reports: Vec<(TaskId, TaskStatus)>) {
         self.lock().unsent.extend(reports.into_iter().map(|(task, _)| task));
     }
 
-    /// Follows a counter of changes.
+    /// Subscribes to a counter that increments on every change.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }

@@ -1,4 +1,5 @@
-//! A runner drives one task through its life. It only moves forward; the diagram is in [`crate::executor`].
+//! A runner drives one task through its lifecycle. States only advance; see the diagram in
+//! [`crate::executor`].
 
 use super::lease::Lease;
 use super::reports::Reports;
@@ -14,41 +15,43 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// Pause before a stop or removal that failed is tried again.
+/// Delay before retrying a failed stop or removal.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// A task that is told to stop runs on while all nodes remove it from their virtual addresses and the mesh.
-/// The leader sends the request to stop together with the new endpoints, but nodes apply them at different
-/// times. This is the least time that the task runs on…
+/// Minimum time that a task keeps running after a stop request, so that all nodes can remove it from their
+/// virtual IPs and the routing mesh. The leader sends the stop request together with the new endpoints, but
+/// nodes apply them at different times.
 pub(super) const MIN_DRAIN_DELAY: Duration = Duration::from_millis(500);
-/// …and this the most, so that a node that hangs cannot delay an update for ever.
+/// Maximum time to wait for traffic to drain, so that a hung node cannot block an update indefinitely.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Follows the index at which the networks of all nodes match the store.
+/// Watches the store index up to which all nodes have applied network changes.
 #[derive(Debug, Clone)]
 pub struct SettledIndex(pub watch::Receiver<u64>);
 
 impl SettledIndex {
-    /// Waits until no node sends requests any more to a task that was told to stop at this index.
+    /// Waits until no node routes traffic to a task whose stop was requested at `index`.
     async fn wait_drained(&mut self, index: u64) {
         let begun = Instant::now();
         tokio::time::sleep(MIN_DRAIN_DELAY).await;
         let left = DRAIN_TIMEOUT.saturating_sub(begun.elapsed());
-        // If the agent ends, the runner ends too.
+        // A closed channel means that the agent is shutting down, which also stops this runner.
         let _ = tokio::time::timeout(left, self.0.wait_for(|settled| *settled >= index)).await;
     }
 }
 
-/// The tasks of this node that can write to data and were told to stop, until they have. A container and its successor
-/// never write at once, because no task starts while one of these has its data. The two may belong to different services,
-/// and the managers may have forgotten the old one.
+/// Local tasks with writable data that have been asked to stop but have not stopped yet.
+///
+/// A task does not start while one of these shares its data, so a container and its successor never write
+/// concurrently. The two may belong to different services, and the old task may already be deleted from the
+/// store.
 #[derive(Debug, Clone, Default)]
 pub struct StoppingWriters(watch::Sender<BTreeMap<TaskId, Task>>);
 
 impl StoppingWriters {
     fn insert(&self, task: &Task, goal: Goal, reports: &Reports) {
         let desired_state = if goal >= Goal::Remove { TaskState::Remove } else { TaskState::Shutdown };
-        // The first task of a service learns of its anonymous volumes only from its own container.
+        // For a service's first task, anonymous volumes are only known from the container's reported status.
         let task = Task { status: reports.get(&task.id).unwrap_or_default(), desired_state, ..task.clone() };
         if task.spec.writes_data() || !task.writable_data().is_empty() {
             self.0.send_modify(|all| drop(all.insert(task.id.clone(), task)));
@@ -60,7 +63,7 @@ impl StoppingWriters {
     }
 
     async fn wait_stopped(self, task: Shared<Task>) {
-        // This holds the sender, so the channel stays open.
+        // Cannot fail: `self` holds the sender.
         drop(self.0.subscribe().wait_for(|all| !all.values().any(|other| task.waits_for(other))).await);
     }
 }
@@ -72,7 +75,7 @@ struct GoalUpdate {
     index: u64,
 }
 
-/// What the runners of a node share.
+/// State shared by all runners on a node.
 pub struct RunnerContext {
     pub reports: Arc<Reports>,
     pub everywhere: SettledIndex,
@@ -80,7 +83,7 @@ pub struct RunnerContext {
     pub writers: StoppingWriters,
 }
 
-/// A runner's handle.
+/// Handle to a task runner.
 pub struct Runner {
     task: Shared<Task>,
     writers: StoppingWriters,
@@ -90,8 +93,8 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// Starts a runner for a task. It first waits until a `previous` runner of the same task has removed its container
-    /// and its reports.
+    /// Spawns a runner for a task. If the task has a `previous` runner, the new one first waits for it to
+    /// remove its container and status.
     pub fn start(
         task: Shared<Task>,
         controller: Arc<dyn TaskController>,
@@ -121,7 +124,7 @@ impl Runner {
         }
     }
 
-    /// Changes the goal. It only moves forward.
+    /// Advances the goal. Does nothing unless `goal` is later than the current one.
     pub fn want(&self, goal: Goal, index: u64) {
         self.goal_update.send_if_modified(|now| {
             let further = goal > now.goal;
@@ -135,12 +138,12 @@ impl Runner {
         });
     }
 
-    /// Whether it has reached [`Goal::Gone`].
+    /// Returns whether the runner has reached [`Goal::Gone`].
     pub fn is_finished(&self) -> bool {
         self.handle.is_finished()
     }
 
-    /// Ends the runner without touching the container.
+    /// Aborts the runner, leaving the container as it is.
     pub fn abort(&self) {
         self.handle.abort();
     }
@@ -158,11 +161,11 @@ struct Driver {
 
 /// How a task's run ended.
 enum RunOutcome {
-    /// The container ended by itself.
+    /// The container exited on its own.
     Exited(TaskExit),
     /// A step failed.
     Failed(TaskState, TaskError),
-    /// The task was told to stop.
+    /// The task was asked to stop.
     StopRequested,
 }
 
@@ -176,8 +179,8 @@ impl Driver {
             let end = self.live(&id).await;
             self.finish(&id, end).await;
         }
-        // A container that ended by itself may run again: `docker restart` stops it and starts it, while its
-        // replacement is already on its way.
+        // An exited container may be running again: `docker restart` stops and restarts it while the
+        // replacement task is already being started.
         self.reached(Goal::Stop).await;
         self.retry_forever("stop", |controller| async move { controller.stop().await }).await;
         self.writers.remove(&id);
@@ -187,7 +190,8 @@ impl Driver {
         self.reports.forget(&id);
     }
 
-    /// Drives the task from nothing, or from the container that an earlier daemon left, to its end.
+    /// Runs the task until it exits, fails or is asked to stop, adopting any container left by a previous
+    /// daemon.
     async fn live(&mut self, id: &TaskId) -> RunOutcome {
         let before = self.reports.get(id).map_or(TaskState::New, |status| status.state);
         let found = self.controller.adopt().await;
@@ -195,10 +199,10 @@ impl Driver {
             if before >= TaskState::Starting {
                 return RunOutcome::Failed(
                     TaskState::Failed,
-                    Error::not_found("the container of this task is gone").into(),
+                    Error::not_found("the task's container no longer exists").into(),
                 );
             }
-            // A restore of the store brings back tasks that have ended. Their volumes may have moved since, so the
+            // Restoring the store can revive terminated tasks. Their volumes may have moved since, so the
             // scheduler must place a new task.
             if self.task.status.state >= TaskState::Starting && !self.task.volumes.is_empty() {
                 return RunOutcome::StopRequested;
@@ -223,8 +227,9 @@ impl Driver {
                 self.unless_stopped(lease.held()).await;
             }
             if found != Adopted::Running {
-                // Only this node knows of an image's `VOLUME`. If it were lost after the first write and before its
-                // report, the managers would start the service elsewhere, without its data.
+                // Only this node knows about an image's `VOLUME`. If the node failed after the first write
+                // but before reporting the volume, the managers would reschedule the service without its
+                // data.
                 let (reports, task) = (Arc::clone(&self.reports), self.task.clone());
                 self.unless_stopped(reports.volumes_recorded(&task)).await;
                 let stopped = self.writers.clone().wait_stopped(self.task.clone());
@@ -250,9 +255,10 @@ impl Driver {
         }
     }
 
-    /// Stops the container if it still runs, and reports the end.
+    /// Stops the container if it is still running and reports the terminal status.
     async fn finish(&mut self, id: &TaskId, end: RunOutcome) {
-        // A task that is told to stop keeps its condition, which may be the reason, as in a rollback.
+        // Preserve the condition on a requested stop because it may explain the stop, for example in a
+        // rollback.
         let (condition, reason) = match end {
             RunOutcome::StopRequested => {
                 self.reports.get(id).and_then(|last| Some((last.condition?, last.err)))
@@ -260,7 +266,7 @@ impl Driver {
             _ => self.controller.condition(),
         }
         .unzip();
-        // This also applies after a failure: an unhealthy or half started container still runs.
+        // Also stop after a failure: an unhealthy or partially started container is still running.
         if !matches!(end, RunOutcome::Exited(_)) {
             if matches!(end, RunOutcome::StopRequested) && self.serves(id) {
                 let told_at = self.goal_update.borrow().index;
@@ -298,14 +304,15 @@ impl Driver {
         );
     }
 
-    /// Whether requests may be on their way to the task.
+    /// Returns whether the task may be receiving traffic.
     fn serves(&self, id: &TaskId) -> bool {
         let running = self.reports.get(id).is_some_and(|status| status.state == TaskState::Running);
         running && self.task.work.is_none() && !self.task.networks_attachments.is_empty()
     }
 
     async fn report(&self, id: &TaskId, state: TaskState, message: &str) {
-        // Each report is an entry of the managers' log. Nobody waits for the first steps of a million runs a day.
+        // Each report costs a replicated log entry. Skip the early states of runs: nothing depends on them,
+        // and there can be a million runs per day.
         if self.task.work.is_some() && state < TaskState::Running {
             return;
         }
@@ -341,15 +348,15 @@ impl Driver {
         self.goal_update.borrow().goal >= Goal::Stop
     }
 
-    /// Waits for a goal. If nobody can change it any more, this runner is about to be dropped, so it waits
-    /// for ever.
+    /// Waits until the goal is at least `goal`. Never returns if the sender is closed, since the runner is
+    /// then about to be dropped.
     async fn reached(&mut self, goal: Goal) {
         if self.goal_update.wait_for(|now| now.goal >= goal).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
-    /// Performs a step, but gives up if the task is told to stop first.
+    /// Awaits `step`, or returns `None` if the task is asked to stop first.
     async fn unless_stopped<T>(&mut self, step: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
@@ -358,7 +365,7 @@ impl Driver {
         }
     }
 
-    /// Performs a step like [`Self::unless_stopped`], and reports the container's conditions meanwhile.
+    /// Awaits `step` like [`Self::unless_stopped`] while reporting changes to the container's condition.
     async fn supervised<T>(&mut self, step: impl Future<Output = T>) -> Option<T> {
         let (id, controller, reports) =
             (self.task.id.clone(), Arc::clone(&self.controller), Arc::clone(&self.reports));
@@ -379,14 +386,14 @@ impl Driver {
         }
     }
 
-    /// Repeats a step until it succeeds.
+    /// Retries `step` until it succeeds.
     async fn retry_forever<F, Fut>(&self, operation: &str, step: F)
     where
         F: Fn(Arc<dyn TaskController>) -> Fut,
         Fut: Future<Output = Result<(), TaskError>>,
     {
         while let Err(error) = step(Arc::clone(&self.controller)).await {
-            tracing::warn!(task = %self.task.id, %error, "could not {operation} a task; trying again");
+            tracing::warn!(task = %self.task.id, %error, "failed to {operation} task; retrying");
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
@@ -401,9 +408,9 @@ mod tests {
 
     #[derive(Default)]
     struct Stoppable {
-        /// How its process ends; `None` if it runs until it is stopped.
+        /// Exit status of the process, or `None` to run until stopped.
         exit: Option<TaskExit>,
-        /// Whether its container has yet to be created.
+        /// Whether the container has yet to be created.
         is_new: bool,
         volumes: Vec<TaskVolume>,
         stops: Mutex<Vec<Instant>>,
@@ -438,7 +445,7 @@ mod tests {
         }
     }
 
-    /// Lets a task run, on a node without a lease.
+    /// Runs a task on a node that holds no lease.
     fn run(task: Task, controller: Arc<Stoppable>, settled: watch::Receiver<u64>) -> (Runner, Arc<Reports>) {
         run_after(StoppingWriters::default(), task, controller, settled)
     }
@@ -457,7 +464,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_task_that_is_assigned_again_waits_until_its_old_container_is_removed() {
-        // With a network, it runs on for a while after it is told to stop.
+        // A task with a network keeps running briefly after a stop request.
         let task = Task { networks_attachments: vec![NetworkAttachment::default()], ..Task::default() };
         let (controller, settled) = (Arc::new(Stoppable::default()), watch::channel(0).1);
         let (old, reports) = run(task.clone(), Arc::clone(&controller), settled.clone());
@@ -478,7 +485,7 @@ mod tests {
             let task = Task {
                 id: TaskId::from_random([number; 17]),
                 spec: serde_json::from_value(spec).unwrap(),
-                // With a network, it runs on for a while after it is told to stop.
+                // A task with a network keeps running briefly after a stop request.
                 networks_attachments: vec![NetworkAttachment::default()],
                 ..Task::default()
             };
@@ -503,7 +510,7 @@ mod tests {
             let controller = Stoppable { is_new: true, volumes: volumes.clone(), ..Stoppable::default() };
             run(Task { volumes: assigned, ..Task::default() }, Arc::new(controller), watch::channel(0).1)
         };
-        // On this single thread, a runner goes as far as it can before its reports are taken.
+        // On a single-threaded runtime, the runner advances until it blocks before the reports are taken.
         let (_runner, reports) = start(volumes.clone());
         assert_eq!(reports.take().await[0].1.state, TaskState::Running);
 
@@ -514,7 +521,7 @@ mod tests {
         assert_eq!(reports.take().await[0].1.state, TaskState::Running);
     }
 
-    /// How long a task runs on after the request to stop, if all nodes know of it after `known`.
+    /// Returns how long a task keeps running after a stop request that takes `known` to reach all nodes.
     async fn stopped_after(networks: Vec<NetworkAttachment>, known: Duration) -> Duration {
         let (sender, settled) = watch::channel(6);
         let task =

@@ -1,5 +1,5 @@
-//! The agent's connection to the leader: one stream of assignments, with heartbeats and reports. If it
-//! breaks, the agent tries to open a new one, for ever.
+//! The agent's session with the leader: an assignment stream, heartbeats and status reports. The agent
+//! reconnects indefinitely when the session breaks.
 
 use super::heartbeat::HeartbeatSender;
 use super::{Agent, ConnectionState, ReceivedAssignment, lease, logs, tunnel};
@@ -23,15 +23,14 @@ use tokio::sync::watch;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-/// Shortest and longest pause between attempts. A node that was cut off must learn within two seconds what
-/// has changed.
+/// Minimum and maximum reconnect backoff. A node must catch up within two seconds after a partition heals.
 const RECONNECT_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
-/// How often to check whether other nodes have fallen silent. The leader learns of it at once, not with the
-/// next heartbeat.
+/// Interval for checking whether other nodes have become unresponsive. A change triggers an immediate
+/// heartbeat.
 const SILENT_NODES_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How often to check whether the node is still as described.
+/// Interval for checking whether the node description has changed.
 const DESCRIBE_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the leader may take to open a session.
+/// Timeout for opening a session.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this long without a session, the agent logs a warning.
 const DISCONNECTED_WARNING_DELAY: Duration = Duration::from_secs(5);
@@ -49,17 +48,17 @@ pub async fn run(agent: Agent) {
             () = stop.cancelled() => return,
         };
         let (reason, denied) = match ended {
-            Ok(()) => ("the leader ended the session".to_owned(), false),
+            Ok(()) => ("the leader closed the session".to_owned(), false),
             Err(error) => (error.message, error.kind == ErrorKind::PermissionDenied),
         };
         if *agent.shared.link.borrow() == ConnectionState::Up {
             (last, complained) = (Instant::now(), false);
         }
-        // A change of leader is normal. Only a node that stays without a leader is worth a warning.
+        // Leader changes are routine, so only warn about a prolonged disconnection.
         if last.elapsed() > DISCONNECTED_WARNING_DELAY && !std::mem::replace(&mut complained, true) {
             tracing::warn!(
                 reason,
-                "no leader of the swarm is heard; tasks, names and networks go on as they are"
+                "cannot reach the swarm leader; tasks, DNS names and networks keep their current state"
             );
         } else {
             tracing::debug!(reason, "no session with the leader");
@@ -83,7 +82,7 @@ pub async fn run(agent: Agent) {
     }
 }
 
-/// Between half of a pause and all of it, so that ten thousand agents do not reconnect at the same moment.
+/// Returns a random 50-100% of `pause`, so that thousands of agents do not reconnect simultaneously.
 fn jittered(pause: Duration) -> Duration {
     let draw = crate::identity::random::<1>().map_or(0, |bytes| u32::from(bytes[0]));
     pause / 2 + pause * draw / 512
@@ -115,12 +114,12 @@ async fn session(agent: &Agent) -> Result<()> {
     });
     let (channel, mut stream) = tokio::time::timeout(OPEN_TIMEOUT, opened)
         .await
-        .map_err(|_| Error::unavailable("no manager answers"))??;
+        .map_err(|_| Error::unavailable("timed out waiting for a manager"))??;
     let first = tokio::time::timeout(OPEN_TIMEOUT, stream.message())
         .await
-        .map_err(|_| Error::unavailable("the leader sends no assignment"))?
+        .map_err(|_| Error::unavailable("timed out waiting for an assignment from the leader"))?
         .map_err(|s| error_of(&s).0)?
-        .ok_or_else(|| Error::unavailable("the leader ended the session"))?;
+        .ok_or_else(|| Error::unavailable("the leader closed the session"))?;
     let (session, opened_at) = (first.session_id.clone(), first.index);
     let (period, periods) = watch::channel(Duration::from_millis(first.heartbeat_millis.max(50)));
     take(agent, &channel, first, &period);
@@ -132,11 +131,11 @@ async fn session(agent: &Agent) -> Result<()> {
         ended = beat(agent, channel.clone(), session.clone(), opened_at, periods) => ended,
         ended = report(agent, channel.clone(), session) => ended,
         ended = super::volumes::report_changes(agent) => ended,
-        () = changed(agent, &described) => Err(Error::unavailable("the node has changed, and is described anew")),
+        () = changed(agent, &described) => Err(Error::unavailable("the node description changed; reconnecting")),
     }
 }
 
-/// Waits until the node is not as described any more, because it has got a device, for example.
+/// Waits until the node description changes, for example because a device was added.
 async fn changed(agent: &Agent, described: &NodeDescription) {
     let executor = &agent.shared.config.executor;
     while executor.describe().await == *described {
@@ -178,7 +177,7 @@ fn take(agent: &Agent, channel: &Channel, mut message: SessionMessage, period: &
         }
         Ok(None) => {}
         Err(error) => {
-            tracing::error!(%error, "the leader's assignment cannot be read; going on with the old one")
+            tracing::error!(%error, "failed to decode the leader's assignment; keeping the previous one")
         }
     }
     if message.settled > 0 {
@@ -194,12 +193,13 @@ fn take(agent: &Agent, channel: &Channel, mut message: SessionMessage, period: &
                 channel.clone(),
                 order,
             )))),
-            Err(error) => tracing::warn!(%error, "the leader's request for logs cannot be read"),
+            Err(error) => tracing::warn!(%error, "failed to decode the leader's log request"),
         }
     }
 }
 
-/// The assignment in a message, if there is one.
+/// Returns the full assignment that results from `message`, or `None` if it carries neither an assignment nor
+/// a delta.
 fn assignment(agent: &Agent, message: &SessionMessage) -> serde_json::Result<Option<Assignment>> {
     if !message.assignment.is_empty() {
         return crate::json::from_slice(&message.assignment).map(Some);
@@ -221,7 +221,7 @@ async fn beat(
     opened_at: u64,
     mut period: watch::Receiver<Duration>,
 ) -> Result<()> {
-    let unanswered = || Error::unavailable("the leader does not answer heartbeats");
+    let unanswered = || Error::unavailable("the leader is not responding to heartbeats");
     let opened = tokio::time::timeout(OPEN_TIMEOUT, HeartbeatSender::open(channel)).await;
     let mut heartbeat = opened.map_err(|_| unanswered())?.map_err(|s| error_of(&s).0)?;
     let mut last = Instant::now();
@@ -231,7 +231,7 @@ async fn beat(
     let mut waiting = agent.shared.config.executor.waiting();
     loop {
         let now = tokio::select! {
-            // The leader waits for this index before tasks may stop.
+            // Report the index immediately: the leader waits for it before letting tasks stop.
             changed = networked.changed() => match changed {
                 Ok(()) => *period.borrow(),
                 Err(_) => return Ok(()),
@@ -247,17 +247,17 @@ async fn beat(
         last = Instant::now();
         told = agent.shared.config.executor.silent_nodes();
         if let Some(leader) = agent.calls().leader().filter(|leader| told.contains(&leader.node_id)) {
-            return Err(Error::unavailable(format!("nothing is heard of manager {}", leader.addr)));
+            return Err(Error::unavailable(format!("manager {} is unresponsive", leader.addr)));
         }
         let paths = serde_json::to_vec(&agent.shared.config.executor.path_problems())
-            .map_err(|e| Error::from_cause("report the paths to other nodes", &e))?;
+            .map_err(|e| Error::from_cause("encode the node connectivity report", &e))?;
         let silent = told.iter().map(ToString::to_string).collect();
         let applied = *networked.borrow_and_update();
         let loads = serde_json::to_vec(&agent.shared.config.executor.loads().await)
-            .map_err(|e| Error::from_cause("report the requests at this node", &e))?;
+            .map_err(|e| Error::from_cause("encode the request load report", &e))?;
         let clock = jiff::Timestamp::now().as_millisecond();
         let request = HeartbeatRequest { session_id: session.clone(), paths, silent, applied, loads, clock };
-        // An assignment from before this session may have singletons that run elsewhere by now.
+        // An assignment from before this session may contain singletons that have since been rescheduled.
         let wants_lease = has_singletons(agent) && *agent.shared.followed.borrow() >= opened_at;
         let now = if wants_lease { now.min(lease::MAX_RENEWAL_INTERVAL) } else { now };
         match tokio::time::timeout(now.max(Duration::from_secs(1)) * 2, heartbeat.beat(request)).await {
@@ -277,7 +277,7 @@ fn has_singletons(agent: &Agent) -> bool {
     assignment.iter().flat_map(|received| &received.assignment.tasks).any(|task| task.spec.singleton)
 }
 
-/// Waits until the lease has to be extended.
+/// Waits until the lease is due for renewal.
 async fn renewal(agent: &Agent, last: Instant) {
     tokio::time::sleep_until((last + lease::MAX_RENEWAL_INTERVAL).into()).await;
     while !has_singletons(agent) {
@@ -285,15 +285,15 @@ async fn renewal(agent: &Agent, last: Instant) {
     }
 }
 
-/// Waits until the set of silent nodes differs from the one that the leader knows.
+/// Waits until the set of unresponsive nodes differs from the one last reported to the leader.
 async fn silence_changes(agent: &Agent, told: &[NodeId]) {
     while agent.shared.config.executor.silent_nodes() == told {
         tokio::time::sleep(SILENT_NODES_POLL_INTERVAL).await;
     }
 }
 
-/// Waits until a period has passed since the last heartbeat, even if the leader repeats the length of the
-/// period meanwhile. `None` when the session is over.
+/// Waits until the next heartbeat is due and returns the period, or `None` if the session has ended. Period
+/// updates from the leader do not reset the timer.
 async fn due(last: Instant, period: &mut watch::Receiver<Duration>) -> Option<Duration> {
     loop {
         let now = *period.borrow_and_update();
@@ -307,10 +307,10 @@ async fn due(last: Instant, period: &mut watch::Receiver<Duration>) -> Option<Du
 async fn report(agent: &Agent, channel: Channel, session: String) -> Result<()> {
     let mut client = DispatcherClient::new(channel).max_encoding_message_size(MAX_MESSAGE_BYTES);
     loop {
-        // The end of the session cancels this only while it waits, or while reports are on their way. Then
-        // all reports are sent again.
+        // Cancellation can drop in-flight reports, which is safe because a new session resends all of them.
         let reports = agent.shared.reports.take().await;
-        // Until the inventory has a new volume, the managers would take it for missing. `report_changes` logs errors.
+        // Send the inventory first, or the managers would consider a new volume missing. `report_changes`
+        // logs errors.
         if reports.iter().any(|(_, status)| status.state == TaskState::Ready && !status.volumes().is_empty())
         {
             drop(agent.report_volumes().await);

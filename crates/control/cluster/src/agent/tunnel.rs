@@ -1,4 +1,4 @@
-//! Connects a manager that waits to this node's API, or to its streams.
+//! Reverse tunnels that connect a manager to this node's API or stream handler.
 
 use super::Agent;
 use crate::config::RemoteManager;
@@ -15,28 +15,28 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Answers an invitation, and carries the bytes until one side is gone.
+/// Opens the tunnel requested by `invitation` and relays data until either side closes.
 pub async fn open(agent: Agent, invitation: Invitation) {
     let tunnel = invitation.tunnel.clone();
     tokio::select! {
         carried = carry(&agent, invitation) => if let Err(error) = carried {
-            tracing::warn!(tunnel, %error, "connect a manager to this node");
+            tracing::warn!(tunnel, %error, "failed to open a tunnel to a manager");
         },
         () = agent.shared.stop.cancelled() => {}
     }
 }
 
 async fn carry(agent: &Agent, invitation: Invitation) -> Result<()> {
-    let named = invitation.manager.ok_or_else(|| Error::internal("the invitation names no manager"))?;
-    let node_id =
-        NodeId::parse(&named.node_id).map_err(|e| Error::from_cause("read the manager's id", &e))?;
+    let named =
+        invitation.manager.ok_or_else(|| Error::internal("the tunnel request does not specify a manager"))?;
+    let node_id = NodeId::parse(&named.node_id).map_err(|e| Error::from_cause("parse the manager ID", &e))?;
     let manager = RemoteManager { node_id, addr: named.addr };
-    // It has a connection of its own. So a client that reads slowly holds nothing else up.
+    // Use a dedicated connection so that a slow client cannot block other RPCs.
     let channel = agent.calls().connect(&manager).await?;
-    let (near, far) = UnixStream::pair().map_err(|e| Error::from_cause("make a socket", &e))?;
+    let (near, far) = UnixStream::pair().map_err(|e| Error::from_cause("create a socket pair", &e))?;
     let (sender, messages) = mpsc::channel(BACKLOG);
     let hello = Payload { data: tunnel_name(&invitation.tunnel, invitation.is_stream).into_bytes() };
-    sender.send(hello).await.map_err(|e| Error::from_cause("name the tunnel", &e))?;
+    sender.send(hello).await.map_err(|e| Error::from_cause("send the tunnel name", &e))?;
     let answer = TunnelsClient::new(channel).open(ReceiverStream::new(messages)).await;
     let incoming = answer.map_err(|status| error_of(&status).0)?.into_inner();
     let config = &agent.shared.config;

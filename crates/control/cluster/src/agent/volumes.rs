@@ -1,4 +1,5 @@
-//! Tells the managers which volumes this node has, and asks them before it removes a volume or an image.
+//! Reports this node's volume inventory to the managers, and checks with them before a volume or image is
+//! removed.
 
 use super::Agent;
 use crate::error::{Error, Result};
@@ -11,9 +12,9 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long the managers may take to answer.
+/// Timeout for requests to the managers.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often the node checks whether its volumes have changed.
+/// Interval for checking whether the volume inventory has changed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps the managers' copy of the inventory current during one session.
@@ -21,9 +22,9 @@ pub(super) async fn report_changes(agent: &Agent) -> Result<()> {
     // The managers may have lost the last report, for example in a restore.
     *agent.shared.reported_volumes.lock().await = None;
     loop {
-        // A leader of the previous release has no such call, and the session must go on without it.
+        // Leaders on the previous release lack this RPC, so a failure must not end the session.
         if let Err(error) = agent.report_volumes().await {
-            tracing::debug!(%error, "report the volumes of this node");
+            tracing::debug!(%error, "failed to report this node's volumes");
         }
         tokio::time::sleep(REPORT_INTERVAL).await;
     }
@@ -35,12 +36,14 @@ fn payload(value: &impl Serialize) -> Result<Payload> {
 }
 
 async fn in_time<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
-    tokio::time::timeout(REQUEST_TIMEOUT, call).await.map_err(|_| Error::unavailable("no manager answers"))?
+    tokio::time::timeout(REQUEST_TIMEOUT, call)
+        .await
+        .map_err(|_| Error::unavailable("timed out waiting for a manager"))?
 }
 
 fn users(reply: &Payload) -> Result<Descriptions> {
     crate::json::from_slice(&reply.data)
-        .map_err(|error| Error::from_cause("read the manager's answer", &error))
+        .map_err(|error| Error::from_cause("decode the manager's response", &error))
 }
 
 impl Agent {

@@ -1,4 +1,4 @@
-//! The worker makes the node's tasks match its assignment.
+//! The worker reconciles the node's tasks with its assignment.
 
 use super::runner::{Runner, RunnerContext, SettledIndex, StoppingWriters};
 use super::{Agent, AgentConfig, ReceivedAssignment, disk};
@@ -15,24 +15,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The pause after the executor has failed to follow the moves of volumes.
+/// Delay before retrying volume moves that the executor failed to apply.
 const MOVE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 struct Worker {
     agent: Agent,
     hostname: String,
     runners: BTreeMap<TaskId, Runner>,
-    /// The runners of tasks that have left the assignment. After a restore of the store, such a task can come back.
+    /// Runners of tasks that are no longer assigned. Restoring the store can bring such a task back.
     removing: BTreeMap<TaskId, Runner>,
     writers: StoppingWriters,
     move_client: MoveClient,
-    /// The moves of volumes that the executor follows; `None` at first, and after an error.
+    /// Volume moves last applied by the executor. `None` initially and after an error.
     moves: Option<Vec<MoveAssignment>>,
     /// The previous assignment.
     before: Option<Arc<ReceivedAssignment>>,
 }
 
-/// Follows the assignment until the agent stops.
+/// Applies each new assignment until the agent stops.
 pub async fn run(agent: Agent) {
     let mut assignment = agent.shared.assignment.subscribe();
     let hostname = agent.shared.config.executor.describe().await.hostname;
@@ -64,7 +64,7 @@ pub async fn run(agent: Agent) {
         }
         next = assignment.borrow_and_update().clone();
     }
-    // The containers keep running. Only their runners end.
+    // Only the runners stop; the containers keep running.
     for runner in worker.runners.values() {
         runner.abort();
     }
@@ -80,7 +80,7 @@ pub async fn clear(config: &AgentConfig) {
     config.executor.forget_runs(config.executor.logged_runs().await).await;
     let client = move_client(config, CancellationToken::new());
     if let Err(error) = config.executor.follow_volume_moves(&[], &client).await {
-        tracing::warn!(%error, "end the moves of volumes");
+        tracing::warn!(%error, "failed to cancel volume moves");
     }
     config.executor.learn_networks(&[]).await;
     config.executor.learn_http_ingress(HttpIngressUpdate::default()).await;
@@ -92,7 +92,7 @@ pub async fn clear(config: &AgentConfig) {
     };
     config.executor.learn_overlay(nothing).await;
     if let Err(error) = config.executor.follow_overlay().await {
-        tracing::warn!(%error, "the swarm's networks could not be removed from this node");
+        tracing::warn!(%error, "failed to remove swarm networks from this node");
     }
 }
 
@@ -100,9 +100,9 @@ impl Worker {
     /// Applies one assignment.
     async fn follow(&mut self, received: &Arc<ReceivedAssignment>) {
         let assignment = &received.assignment;
-        // The assignment is written to disk first, because a running task must be known after a crash.
+        // Persist the assignment first so that every running task can be recovered after a crash.
         if let Err(error) = disk::save(&self.agent).await {
-            tracing::error!(%error, "this node would start with an old assignment");
+            tracing::error!(%error, "failed to persist the assignment; it will be stale if this node restarts");
         }
         let before = self.before.as_ref().and_then(|before| before.assignment.overlay.as_ref());
         if let Some(overlay) = assignment.overlay.as_ref().filter(|overlay| before != Some(overlay)) {
@@ -124,7 +124,7 @@ impl Worker {
         self.follow_moves().await;
         let listed: BTreeSet<TaskId> = assignment.task_ids().collect();
         self.remove(&listed);
-        // A task that starts must know of all that stop.
+        // Process stopping tasks first so that starting tasks can wait for them.
         let is_stopping = |task: &&Shared<Task>| Goal::from_desired_state(task.desired_state) >= Goal::Stop;
         let (stopping, others): (Vec<_>, Vec<_>) = assignment.tasks.iter().partition(is_stopping);
         for task in stopping.into_iter().chain(others) {
@@ -134,8 +134,8 @@ impl Worker {
         self.agent.shared.applied.send_replace(listed);
     }
 
-    /// Gives the executor the moves of the last assignment. One from the disk may be outdated, and must neither lift a
-    /// fence nor delete a copy.
+    /// Passes the latest assignment's volume moves to the executor. An assignment loaded from disk is
+    /// skipped: it may be stale and must not lift a fence or delete a copy.
     async fn follow_moves(&mut self) {
         let Some(received) = self.before.clone().filter(|received| received.index > 0) else { return };
         let moves = &received.assignment.volume_moves;
@@ -144,7 +144,7 @@ impl Worker {
         }
         let followed = self.agent.shared.config.executor.follow_volume_moves(moves, &self.move_client).await;
         if let Err(error) = &followed {
-            tracing::warn!(%error, "follow the moves of volumes; trying again");
+            tracing::warn!(%error, "failed to apply volume moves; retrying");
         }
         self.moves = followed.is_ok().then(|| moves.clone());
         if !moves.is_empty() {
@@ -170,7 +170,7 @@ impl Worker {
 
     fn task(&mut self, task: &Shared<Task>, received: &ReceivedAssignment) {
         let goal = Goal::from_desired_state(task.desired_state);
-        // The managers know the end of this task, but the agent does not: its file was lost. The container
+        // The store has a terminal status but the agent has none, so its state file was lost. The container
         // may still exist.
         if task.status.state.is_terminal() && self.agent.shared.reports.get(&task.id).is_none() {
             self.agent.shared.reports.put(&task.id, task.status.clone());
@@ -206,8 +206,8 @@ impl Worker {
         self.runners.insert(task.id.clone(), runner);
     }
 
-    /// A container outside services counts as attached as soon as its network is known here, and as detached
-    /// when it is told to stop.
+    /// Reports the status of a standalone container's attachment task: attached once its network is known on
+    /// this node, and detached once it is asked to stop.
     fn attachment(&self, task: &Task, goal: Goal) {
         let (state, message) = if goal >= Goal::Stop {
             (TaskState::Shutdown, "detached")

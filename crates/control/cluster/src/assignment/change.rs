@@ -1,5 +1,5 @@
-//! The difference between two assignments of a node. One more service in a network of a thousand adds one
-//! line. Pure.
+//! Deltas between two assignments of a node. Adding a service to a network with a thousand others produces a
+//! single entry. Performs no I/O.
 
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::list::ListChange;
@@ -23,16 +23,16 @@ pub struct AssignmentChange {
     networks: ListChange<Network>,
     #[serde(default)]
     front: ListChange<Shared<HttpIngressService>>,
-    /// With the new index.
+    /// The new RBAC index and the changed RBAC records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rights: Option<(u64, ListChange<Shared<Entry>>)>,
-    /// All of them, if any has changed.
+    /// The full list of volume moves, if any of them changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     volume_moves: Option<Vec<MoveAssignment>>,
 }
 
 impl AssignmentChange {
-    /// The difference between two assignments. A node's own reports do not count, because it knows them.
+    /// Computes the delta from `old` to `new`. Ignores status changes that the node itself reported.
     pub fn between(old: &Assignment, new: &Assignment) -> Self {
         Self {
             tasks: ListChange::between(&old.tasks, &new.tasks),
@@ -47,12 +47,12 @@ impl AssignmentChange {
         }
     }
 
-    /// Whether there is no difference.
+    /// Returns whether the delta is empty.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Applies the difference.
+    /// Applies the delta to `assignment`.
     pub fn apply(self, assignment: &mut Assignment) {
         let Assignment {
             tasks,
@@ -107,7 +107,7 @@ mod tests {
         }
     }
 
-    /// The assignment of a node with one task for each service. Each service has a port.
+    /// Builds an assignment with one task and one port per service.
     fn assignment(services: std::ops::Range<u32>) -> Assignment {
         let endpoint = |n| {
             Shared::from(OverlayEndpoint {

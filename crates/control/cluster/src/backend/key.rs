@@ -1,6 +1,6 @@
-//! The store key seals whatever of the state leaves the managers: the values in etcd, and backups.
+//! The store key, which encrypts state kept outside the managers: etcd values and backups.
 //!
-//! It follows from the key of the cluster's CA. So every cluster has one, and it is the same for the cluster's whole life.
+//! It is derived from the cluster CA key, so every cluster has one and it never changes.
 
 use crate::error::{Error, Result};
 use crate::identity::keystore::{decrypt, encrypt};
@@ -13,11 +13,12 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, BufWriter, Write};
 
 const PREFIX: &str = "GANTRYSTORE-1-";
-/// The first byte of sealed data. The rest is JSON, compressed with zstd and then encrypted with AES-256-GCM.
+/// Version byte that prefixes sealed data. The payload is JSON, compressed with zstd and encrypted with
+/// AES-256-GCM.
 const FORMAT: u8 = 1;
-/// Level of zstd. Each write waits for it.
+/// zstd level, kept low because compression is on the write path.
 const COMPRESSION_LEVEL: i32 = 1;
-/// So much JSON is compressed in one step, which costs a tenth of the set-up for a stream.
+/// JSON up to this size is compressed in one shot, at a tenth of the cost of setting up a stream.
 const MAX_ONE_SHOT_BYTES: usize = 128 << 10;
 
 /// The store key of a cluster.
@@ -31,15 +32,14 @@ fn derive(secret: &[u8], purpose: &str) -> [u8; 32] {
 }
 
 impl StoreKey {
-    /// The key of this cluster.
+    /// Derives the key from the cluster record.
     pub fn new(record: &ClusterRecord) -> Self {
         Self(derive(record.secrets.ca_key.as_bytes(), "gantry store key"))
     }
 
-    /// The key of the cluster that has this state.
+    /// Derives the key from the cluster record in `state`.
     pub fn from_state(state: &State) -> Result<Self> {
-        let record =
-            state.cluster().ok_or_else(|| Error::precondition("this manager has no state of the swarm"))?;
+        let record = state.cluster().ok_or_else(|| Error::precondition("this manager has no swarm state"))?;
         Ok(Self::new(record))
     }
 
@@ -47,22 +47,24 @@ impl StoreKey {
     pub fn parse(text: &str) -> Result<Self> {
         let bytes = text.trim().strip_prefix(PREFIX).and_then(|text| STANDARD_NO_PAD.decode(text).ok());
         bytes.and_then(|bytes| bytes.try_into().ok()).map(Self).ok_or_else(|| {
-            Error::invalid(format!("invalid store key: `gantry swarm store key` prints one, {PREFIX}…"))
+            Error::invalid(format!(
+                "invalid store key: expected {PREFIX}…, as printed by `gantry swarm store key`"
+            ))
         })
     }
 
-    /// The key as a text for people.
+    /// Encodes the secret key as a printable string.
     pub fn reveal(&self) -> String {
         format!("{PREFIX}{}", STANDARD_NO_PAD.encode(self.0))
     }
 
-    /// A name for the key that may be shown.
+    /// Returns a non-secret fingerprint of the key.
     pub fn name(&self) -> String {
         derive(&self.0, "name")[..8].iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Seals a value. Each name has a key of its own. So a value can't be put in the place of another, and no key is used
-    /// for too many.
+    /// Compresses and encrypts a value with a subkey derived from `name`. Per-name subkeys prevent swapping
+    /// values and limit how often each key is used.
     pub fn seal(&self, name: &str, value: &impl Serialize) -> Result<Vec<u8>> {
         let operation = || format!("seal {name}");
         let packed = pack(value).map_err(|e| Error::from_cause(operation(), &e))?;
@@ -72,14 +74,14 @@ impl StoreKey {
         Ok(sealed)
     }
 
-    /// The value that was sealed under this name.
+    /// Decrypts and decodes a value sealed under `name`.
     pub fn unseal<T: DeserializeOwned>(&self, name: &str, sealed: &[u8]) -> Result<T> {
-        let damaged = |reason: &str| Error::invalid(format!("read {name}: {reason}"));
+        let damaged = |reason: &str| Error::invalid(format!("failed to read {name}: {reason}"));
         let Some((&FORMAT, sealed)) = sealed.split_first() else {
-            return Err(damaged("it is damaged, or a newer release of Gantry wrote it"));
+            return Err(damaged("it is corrupt or was written by a newer Gantry release"));
         };
         let packed = decrypt(&self.for_value(name), &[FORMAT], sealed)
-            .ok_or_else(|| damaged("it is damaged, or was sealed with another store key"))?;
+            .ok_or_else(|| damaged("it is corrupt or was encrypted with a different store key"))?;
         let text = zstd::decode_all(packed.as_slice()).map_err(|e| damaged(&e.to_string()))?;
         crate::json::from_slice(&text).map_err(|e| damaged(&e.to_string()))
     }
@@ -89,7 +91,7 @@ impl StoreKey {
     }
 }
 
-/// A value as compressed JSON. The text of a large one is never whole in memory.
+/// Serializes a value to compressed JSON, streaming large values to bound memory use.
 fn pack(value: &impl Serialize) -> io::Result<Vec<u8>> {
     let mut text = BufWriter::with_capacity(MAX_ONE_SHOT_BYTES, LazyEncoder(None));
     serde_json::to_writer(&mut text, value)?;
@@ -101,7 +103,7 @@ fn pack(value: &impl Serialize) -> io::Result<Vec<u8>> {
     }
 }
 
-/// A compressor that is set up when it gets its first bytes.
+/// A zstd encoder that is initialized on the first write.
 struct LazyEncoder(Option<zstd::Encoder<'static, Vec<u8>>>);
 
 impl Write for LazyEncoder {

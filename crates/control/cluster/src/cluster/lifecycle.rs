@@ -1,4 +1,4 @@
-//! The life cycle of this node's part in a cluster: open, init, join, leave, shutdown.
+//! Cluster membership lifecycle: open, init, join, leave and shutdown.
 
 use super::{Cluster, Membership, Shared};
 use crate::agent::ConnectionState;
@@ -27,14 +27,14 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio_util::sync::CancellationToken;
 
-/// How long a join keeps the user waiting before it continues in the background.
+/// How long a join blocks before it continues in the background.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
-/// Pause before another attempt to start the node's part in the cluster.
+/// Delay between attempts to start swarm mode.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
-/// Lifetime of the first certificate, until the cluster's own settings are known.
+/// Lifetime of the first certificate, which is issued before the cluster settings are available.
 const INITIAL_CERT_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
 
-/// The state of this node, and its problem if there is one.
+/// Returns the local node state and an error message, which is empty if the node is healthy.
 pub(super) fn condition(node: &Node) -> (LocalNodeState, String) {
     if let Some(reason) = node.manager().and_then(|manager| manager.store.stopped()) {
         return (LocalNodeState::Error, raft_stopped(&reason).message);
@@ -48,7 +48,7 @@ pub(super) fn condition(node: &Node) -> (LocalNodeState, String) {
         ConnectionState::Refused(reason) => (LocalNodeState::Error, reason),
         // A node keeps working without managers.
         ConnectionState::Down(reason) => {
-            (LocalNodeState::Active, format!("no leader of the swarm is heard: {reason}"))
+            (LocalNodeState::Active, format!("cannot reach the swarm leader: {reason}"))
         }
         ConnectionState::Never
             if node.manager().is_some_and(|manager| manager.store.read().cluster().is_some()) =>
@@ -59,16 +59,18 @@ pub(super) fn condition(node: &Node) -> (LocalNodeState, String) {
     }
 }
 
-/// This manager's copy of the state is old, and nothing can be written.
+/// Builds the error for a stopped Raft node, whose state is stale and cannot be written.
 pub(super) fn raft_stopped(reason: &str) -> Error {
-    Error::unavailable(format!(
-        "this manager's part in Raft has stopped, and is started again until it runs: {reason}"
-    ))
+    Error::unavailable(format!("Raft stopped on this manager and is being restarted: {reason}"))
 }
 
 impl Cluster {
-    /// Starts this node's part in its cluster, if it has one. If that fails (because an address does not
-    /// exist yet, for example), it is tried again in the background, and `info` says why.
+    /// Creates the handle and resumes this node's cluster membership, if any.
+    ///
+    /// # Errors
+    ///
+    /// Currently never fails. Startup failures, such as an address that is not configured yet, are retried in
+    /// the background and reported by [`Cluster::info`].
     pub async fn open(config: ClusterConfig) -> Result<Self> {
         let layout = Layout(config.state_dir.clone());
         crate::leader::register(&config.controllers);
@@ -88,7 +90,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts this node's part in its cluster, if its files say that it is in one.
+    /// Starts the node if its persisted settings show that it is a cluster member.
     async fn take_up(&self, unlock: Option<UnlockKey>) -> Result<()> {
         let layout = self.shared.layout.clone();
         match blocking(move || layout.load()).await? {
@@ -100,18 +102,18 @@ impl Cluster {
         }
     }
 
-    /// Starts with the data on disk. Without the unlock key, a locked node waits for it.
+    /// Starts the node from its persisted state. A locked node stays locked if `unlock` is `None`.
     async fn start(&self, settings: Settings, unlock: Option<UnlockKey>) -> Result<()> {
         let dir = self.shared.layout.certificates();
         let opened = blocking(move || Ok(Keystore::open(&dir, unlock.as_ref()))).await?;
         match opened {
             Ok(keystore) => self.start_unlocked(settings, keystore).await,
             Err(KeystoreError::Locked) => {
-                tracing::warn!("this node's part in the swarm is locked: it waits for `docker swarm unlock`");
+                tracing::warn!("the swarm is locked on this node; waiting for `docker swarm unlock`");
                 self.set_membership(Membership::Locked(settings));
                 Ok(())
             }
-            // The message is Docker's.
+            // Matches Docker's message.
             Err(KeystoreError::WrongKey) => Err(Error::invalid("invalid key")),
             Err(error @ KeystoreError::Unreadable { .. }) => {
                 Err(Error::damaged("open the node's data key", &error))
@@ -134,12 +136,17 @@ impl Cluster {
     }
 
     pub(super) fn keep_trying(&self, unlock: Option<UnlockKey>, error: Error) {
-        tracing::error!(%error, "this node's part in the swarm does not start; trying again");
+        tracing::error!(%error, "failed to start swarm mode on this node; retrying");
         self.set_membership(Membership::Failing(error.message));
         gantry_task::spawn(self.clone().restart(unlock));
     }
 
-    /// Unlocks a locked node.
+    /// Unlocks and starts a locked node.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node is not in a swarm or not locked, if the key is invalid, or if the node fails to
+    /// start.
     pub async fn unlock(&self, key: &str) -> Result<()> {
         let _changing = self.shared.changing.lock().await;
         let settings = match self.membership() {
@@ -176,8 +183,13 @@ impl Cluster {
         }
     }
 
-    /// Makes a new cluster with this node as its manager. With `force_new_cluster`, continues the old one
-    /// without its lost managers.
+    /// Creates a cluster with this node as its manager. With `force_new_cluster`, keeps the existing state
+    /// and drops the other managers.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node is locked or already in a swarm, if the spec, addresses or store options are
+    /// invalid, or if the store or manager fails to start.
     pub async fn init(&self, request: InitRequest) -> Result<NodeId> {
         let _changing = self.shared.changing.lock().await;
         match self.membership() {
@@ -186,8 +198,8 @@ impl Cluster {
                     && (request.force_new_cluster || node.settings().is_single_node()) =>
             {
                 return Err(Error::precondition(
-                    "this node has a state already, so --store does not apply: leave it out and then run `gantry swarm store \
-                     move`, or run `gantry swarm repair --store`",
+                    "cannot use --store: this node already has swarm state; omit it and then run `gantry \
+                     swarm store move`, or run `gantry swarm repair --store`",
                 ));
             }
             Membership::Inside(node) if request.force_new_cluster => {
@@ -249,8 +261,8 @@ impl Cluster {
         }
     }
 
-    /// Writes the first batch. Only when it is committed do the settings say that this node is part of a
-    /// cluster.
+    /// Commits the cluster's first batch, and only then persists the settings that mark this node as a
+    /// member.
     async fn bootstrap(&self, node: &Node, founding: BootstrapData, settings: &Settings) -> Result<()> {
         let manager = node.manager().ok_or_else(Error::not_manager)?;
         if let Some(raft) = manager.store.embedded() {
@@ -258,23 +270,25 @@ impl Cluster {
         }
         manager.store.wait_leader(JOIN_TIMEOUT).await?;
         let first = new_node(settings.node_id.clone(), NodeRole::Manager, founding.request.availability);
-        let ingress =
-            NetworkId::from_random(random().map_err(|e| Error::from_cause("make the ingress network", &e))?);
+        let ingress = NetworkId::from_random(
+            random().map_err(|e| Error::from_cause("generate the ingress network ID", &e))?,
+        );
         manager.store.propose(init::cluster_created(founding.record, first, ingress)).await?;
         node.save().await?;
-        // So the user's next command finds a node that accepts tasks.
+        // Wait so that the node can accept tasks by the user's next command.
         wait_joined(node).await.map_err(|_| {
             Error::unavailable(format!(
-                "no swarm was made: this node's own manager did not answer within {} s; the daemon's log says why",
+                "failed to create the swarm: the local manager did not respond within {} s; see the daemon \
+                 log",
                 JOIN_TIMEOUT.as_secs()
             ))
         })
     }
 
-    /// Removes files that an earlier cluster left, makes a vault, and writes the identity.
+    /// Removes files left by a previous cluster, creates a keystore and saves the node identity.
     pub(super) async fn begin(&self, settings: &Settings, identity: &NodeIdentity) -> Result<Keystore> {
         let (layout, identity) = (self.shared.layout.clone(), identity.clone());
-        tracing::info!(node = %settings.node_id, cluster = %settings.cluster_id, address = settings.advertise, "entering a swarm");
+        tracing::info!(node = %settings.node_id, cluster = %settings.cluster_id, address = settings.advertise, "joining swarm");
         blocking(move || {
             layout.wipe()?;
             files::make_dir(&layout.0)
@@ -305,7 +319,7 @@ impl Cluster {
         Ok(manager.store.id().clone())
     }
 
-    /// Starts this node's manager again with other addresses, as the only member of its cluster.
+    /// Restarts the local manager with new addresses as the store's only member.
     pub(super) async fn continue_at(&self, node: &Node, settings: Settings) -> Result<Manager> {
         let old = node.manager().ok_or_else(Error::not_manager)?;
         let present = old.store.description().clone();
@@ -324,7 +338,7 @@ impl Cluster {
         self.restart_single_node(node, settings, rewrite).await
     }
 
-    /// Stops this node's part, changes its files, and starts it as the only manager that it knows.
+    /// Stops the node, runs `change` on its files and restarts it as the only known manager.
     pub(super) async fn restart_single_node(
         &self,
         node: &Node,
@@ -334,10 +348,10 @@ impl Cluster {
         settings.managers =
             vec![RemoteManager { node_id: settings.node_id.clone(), addr: settings.advertise.clone() }];
         node.shutdown().await;
-        self.set_membership(Membership::Failing("this node's part in the swarm starts again".into()));
+        self.set_membership(Membership::Failing("swarm mode is restarting on this node".into()));
         let (layout, saved) = (self.shared.layout.clone(), settings.clone());
         let changed = blocking(move || change().and_then(|()| layout.save(&saved))).await;
-        // Even if the change failed, the node starts again with its old state.
+        // If the change failed, restart with the previous state.
         let settings = if changed.is_ok() { settings } else { node.settings() };
         let started = self.start_unlocked(settings, node.keystore().clone()).await;
         started.inspect_err(|error| self.keep_trying(None, error.clone()))?;
@@ -348,6 +362,12 @@ impl Cluster {
     }
 
     /// Joins an existing cluster.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node is already in a swarm or has its own services or RBAC records, if an address or the
+    /// token is invalid, or if no manager admits it. If the join times out after admission, it continues in
+    /// the background.
     pub async fn join(&self, request: JoinRequest) -> Result<()> {
         let _changing = self.shared.changing.lock().await;
         match self.membership() {
@@ -398,8 +418,12 @@ impl Cluster {
         started
     }
 
-    /// Leaves the cluster. A manager leaves only if it is forced. Docker answers a refusal with "not
-    /// available" (503).
+    /// Leaves the cluster.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node is not in a swarm or its files cannot be removed. Without `force`, a manager, a
+    /// locked node or a node that failed to start returns [`ErrorKind::Unavailable`] (503), as in Docker.
     pub async fn leave(&self, force: bool) -> Result<()> {
         let _changing = self.shared.changing.lock().await;
         let node = match self.membership() {
@@ -411,13 +435,14 @@ impl Cluster {
                 return Ok(());
             }
             Membership::Locked(_) => {
-                // The message is Docker's.
+                // Matches Docker's message.
                 return Err(Error::unavailable(
-                    "Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message.",
+                    "Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this \
+                     message.",
                 ));
             }
             Membership::Failing(reason) => {
-                return Err(Error::unavailable(format!("{reason}. Use `--force` to leave all the same.")));
+                return Err(Error::unavailable(format!("{reason}. Use `--force` to leave anyway.")));
             }
             Membership::Outside | Membership::Joining | Membership::Inside(_) => {
                 return Err(Error {
@@ -434,8 +459,8 @@ impl Cluster {
         left
     }
 
-    /// Stops this node's part without leaving the cluster. The containers keep running, and the next `open`
-    /// continues.
+    /// Stops swarm mode without leaving the cluster. Containers keep running, and the next `open` resumes
+    /// membership.
     pub async fn shutdown(&self) {
         self.shared.stop.cancel();
         let _changing = self.shared.changing.lock().await;
@@ -453,12 +478,12 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    /// Those that the user asks for.
+    /// Resolves the addresses in an init request.
     pub fn asked(request: &InitRequest) -> Result<Self> {
         Self::new(&request.listen_addr, &request.advertise_addr, &request.data_path_addr)
     }
 
-    /// The same from the three texts of such a request.
+    /// Resolves the listen, advertise and data path addresses.
     pub fn new(listen: &str, advertise: &str, data_path: &str) -> Result<Self> {
         let listen = address::listen(listen)?;
         let advertise = address::advertise(advertise, listen, None)?;
@@ -467,7 +492,7 @@ impl Addresses {
         Ok(Self { listen, advertise: advertise.to_string(), data_path })
     }
 
-    /// The settings of a node with these addresses that knows no other manager.
+    /// Builds settings with these addresses and this node as the only manager.
     pub fn settings(self, identity: &NodeIdentity) -> Settings {
         let node_id = identity.subject.node_id.clone();
         Settings {
@@ -481,14 +506,14 @@ impl Addresses {
         }
     }
 
-    /// Those of a node that nobody reaches.
+    /// Returns the addresses for single-node mode, which has no network listener.
     fn single_node() -> Self {
         let address = Ipv4Addr::LOCALHOST;
         Self { listen: None, advertise: format!("{address}:0"), data_path: address.to_string() }
     }
 }
 
-/// The first data of a new cluster.
+/// Initial data for a new cluster.
 struct BootstrapData {
     request: InitRequest,
     record: ClusterRecord,
@@ -497,7 +522,7 @@ struct BootstrapData {
 
 impl BootstrapData {
     fn new(request: &InitRequest, spec: SwarmSpec, life: Option<Duration>) -> Result<Self> {
-        let failed = |e| Error::from_cause("make the swarm's certificate authority", &e);
+        let failed = |e| Error::from_cause("create the swarm CA", &e);
         let now = SystemTime::now();
         let authority = Authority::generate(now).map_err(failed)?;
         let cluster_id = ClusterId::from_random(random().map_err(failed)?);
@@ -525,14 +550,14 @@ impl BootstrapData {
     }
 }
 
-/// Key and certificate of a manager that has nobody to ask for them.
+/// Issues the first manager's key and certificate directly from the CA.
 pub(super) fn first_identity(
     authority: &Authority,
     node: &NodeId,
     cluster: &ClusterId,
     life: Option<Duration>,
 ) -> Result<NodeIdentity> {
-    let failed = |e| Error::from_cause("make this node's certificate", &e);
+    let failed = |e| Error::from_cause("issue this node's certificate", &e);
     let (key_pem, csr_pem) = ca::request().map_err(failed)?;
     let (now, life) = (SystemTime::now(), life.unwrap_or(INITIAL_CERT_LIFETIME));
     let certificate =
@@ -540,8 +565,8 @@ pub(super) fn first_identity(
     NodeIdentity::new(authority.root_pem.clone(), certificate, key_pem).map_err(failed)
 }
 
-/// Waits until this node has a session with the leader and, if it is a manager, is a member of Raft and is listed
-/// as a manager.
+/// Waits until this node has a session with the leader. A manager also waits until it is a store member and
+/// is listed as a manager.
 pub(super) async fn wait_joined(node: &Node) -> Result<()> {
     let mut link = node.agent().link();
     let joined = async {
@@ -549,7 +574,8 @@ pub(super) async fn wait_joined(node: &Node) -> Result<()> {
         while node.manager().is_some() && !node.is_member() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        // The leader still completes the node's record. A `node update` that read it before would be out of sequence.
+        // Wait for the leader to finish updating the node object, or an immediate `node update` would fail as
+        // out of sequence.
         if let Some(manager) = node.manager() {
             let mut applied = manager.store.watch();
             let is_incomplete = || {
@@ -574,7 +600,7 @@ async fn within(limit: Duration, work: impl Future<Output = ()>) -> bool {
     tokio::time::timeout(limit, work).await.is_ok()
 }
 
-/// After a recovery the other managers are no longer managers. They may come back as workers.
+/// Demotes all other managers after a recovery. They can reconnect as workers.
 async fn demote_lost(manager: &Manager) -> Result<()> {
     let lost: Vec<NodeId> = {
         let state = manager.store.read();
@@ -600,7 +626,7 @@ fn leave_warning(manager: &Manager) -> String {
         String::from("You are attempting to leave the swarm on a node that is participating as a manager. ");
     let (all, reachable) = (manager.store.voters().len(), manager.store.reachable().len());
     if manager.store.embedded().is_none() {
-        text.push_str("The state stays in etcd. Without a manager, only the key of `gantry swarm store key` reads it. Use `--force` to ignore this message.");
+        text.push_str("The swarm state remains in etcd. Once no manager is left, it can only be read with the key from `gantry swarm store key`. Use `--force` to ignore this message.");
         return text;
     }
     if all <= 1 {
@@ -609,7 +635,8 @@ fn leave_warning(manager: &Manager) -> String {
     }
     if manager.store.leads() && !manager.store.can_lose(manager.store.id()) {
         text.push_str(&format!(
-            "Removing this node leaves {} managers out of {all}. Without a Raft quorum your swarm will be inaccessible. ",
+            "Removing this node leaves {} managers out of {all}. Without a Raft quorum your swarm will be \
+             inaccessible. ",
             reachable.saturating_sub(1)
         ));
     }

@@ -1,4 +1,5 @@
-//! Who may do what, as this node knows it: a manager from its store, and a worker from its assignment. Nobody is asked.
+//! This node's view of the RBAC policy. Managers read it from the store and workers from their assignment,
+//! without any RPC.
 
 use super::Cluster;
 use gantry_planner::assignment::RbacRecords;
@@ -9,10 +10,10 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How soon it is noticed that this node has joined a cluster, or has another role.
+/// Polling interval for detecting that this node has joined a cluster or changed role.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The last policy, and what it was made of.
+/// The last compiled policy and its source records.
 #[derive(Default)]
 pub(super) struct PolicyCache(Mutex<Option<(Source, Arc<Policy>)>>);
 
@@ -41,12 +42,14 @@ impl Source {
 }
 
 impl Cluster {
-    /// The policy; `None` outside clusters, while the node is locked, and before its first assignment.
+    /// Returns the RBAC policy, or `None` if the node is outside a cluster, is locked or has no assignment
+    /// yet.
     pub fn policy(&self) -> Option<Arc<Policy>> {
         let node = self.inside().ok()?;
         let assigned =
             node.agent().assignment().borrow().as_ref().map(|received| received.assignment.rights.clone());
-        // A manager that starts reads its log from an old snapshot on. Tokens that were revoked since must not work again.
+        // A starting manager replays its log from an old snapshot. Tokens revoked since then must not become
+        // valid again.
         let known = assigned.as_ref().map_or(0, |rights| rights.index);
         let state = node.manager().map(|manager| manager.store.read());
         let source = match state.filter(|state| state.cluster().is_some() && state.index() >= known) {
@@ -62,7 +65,7 @@ impl Cluster {
         Some(policy)
     }
 
-    /// Returns when [`Cluster::policy`] is another one than this.
+    /// Waits until [`Cluster::policy`] differs from `known` and returns the new policy.
     pub async fn next_policy(&self, known: Option<&Arc<Policy>>) -> Option<Arc<Policy>> {
         loop {
             let node = self.inside().ok();

@@ -1,5 +1,5 @@
-//! Reads. Any manager answers them from its own copy of the state, once that includes every write that was
-//! acknowledged before. They also work without a leader.
+//! Read operations. Any manager serves them from its local state once that includes all previously
+//! acknowledged writes. Reads also work without a leader.
 
 use super::Cluster;
 use crate::config::SwarmInfo;
@@ -17,7 +17,11 @@ use gantry_planner::find;
 use tokio::net::UnixStream;
 
 impl Cluster {
-    /// The cluster and its join tokens.
+    /// Returns the cluster object and its join tokens.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not an active manager, is in single-node mode or has no cluster state yet.
     pub async fn swarm(&self) -> Result<SwarmInfo> {
         self.shared_manager()?;
         let state = self.state().await?;
@@ -25,52 +29,81 @@ impl Cluster {
         Ok(SwarmInfo { cluster: record.cluster.clone(), join_tokens: record.secrets.join_tokens.clone() })
     }
 
-    /// The key that unlocks managers; empty if autolock is off.
+    /// Returns the manager unlock key, which is empty if autolock is off.
+    ///
+    /// # Errors
+    ///
+    /// Fails in single-node mode, and under the same conditions as [`Cluster::state`].
     pub async fn unlock_key(&self) -> Result<String> {
         self.shared_manager()?;
         let state = self.state().await?;
         Ok(state.cluster().map(|record| record.secrets.unlock_key.clone()).unwrap_or_default())
     }
 
-    /// All services by id, without credentials.
+    /// Lists all services sorted by ID, with registry credentials removed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not an active manager or cannot catch up with the leader.
     pub async fn services(&self) -> Result<Vec<Service>> {
         let state = self.state().await?;
         Ok(state.services().sorted().into_iter().map(|service| public_service(service)).collect())
     }
 
-    /// A service by id, name or unique prefix of an id, without credentials.
+    /// Looks up a service by ID, name or unique ID prefix, with registry credentials removed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `reference` is unknown or ambiguous, or if [`Cluster::state`] fails.
     pub async fn service(&self, reference: &str) -> Result<Service> {
         let state = self.state().await?;
         Ok(public_service(find::service(&state, reference)?.as_ref()))
     }
 
-    /// All tasks by id, including attachments, without credentials.
+    /// Lists all tasks, including network attachments, sorted by ID and with registry credentials removed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not an active manager or cannot catch up with the leader.
     pub async fn tasks(&self) -> Result<Vec<Task>> {
         let state = self.state().await?;
         Ok(state.tasks().sorted().into_iter().map(|task| public_task(task)).collect())
     }
 
-    /// A task by id, container name or unique prefix of an id, without credentials.
+    /// Looks up a task by ID, container name or unique ID prefix, with registry credentials removed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `reference` is unknown or ambiguous, or if [`Cluster::state`] fails.
     pub async fn task(&self, reference: &str) -> Result<Task> {
         let state = self.state().await?;
         Ok(public_task(find::task(&state, reference)?.as_ref()))
     }
 
-    /// All nodes by id.
+    /// Lists all nodes sorted by ID.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not an active manager or cannot catch up with the leader.
     pub async fn nodes(&self) -> Result<Vec<Node>> {
         let manager = self.manager()?;
         let state = self.state().await?;
         Ok(state.nodes().sorted().into_iter().map(|node| as_seen(&manager, node)).collect())
     }
 
-    /// All nodes as this manager knows them, without waiting for anybody; none on other nodes.
+    /// Lists all nodes from the local, possibly stale state. Returns an empty list if this node is not a
+    /// manager.
     pub fn known_nodes(&self) -> Vec<Node> {
         let Ok(manager) = self.manager() else { return Vec::new() };
         let state = manager.store.read();
         state.nodes().sorted().into_iter().map(|node| as_seen(&manager, node)).collect()
     }
 
-    /// A node by id, name, host name or unique prefix of an id. `self` means this node.
+    /// Looks up a node by ID, name, hostname or unique ID prefix. `self` refers to this node.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `reference` is unknown or ambiguous, or if [`Cluster::state`] fails.
     pub async fn node(&self, reference: &str) -> Result<Node> {
         let manager = self.manager()?;
         let state = self.state().await?;
@@ -78,55 +111,88 @@ impl Cluster {
         Ok(as_seen(&manager, find::node(&state, reference)?.as_ref()))
     }
 
-    /// A connection to the API of a node, by id, name, host name or unique prefix of an id.
+    /// Connects to the API of a node identified by ID, name, hostname or unique ID prefix.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`Cluster::node`] fails or a tunnel to the node cannot be opened.
     pub async fn connect(&self, reference: &str) -> Result<UnixStream> {
         let manager = self.manager()?;
         let node = self.node(reference).await?;
         if node.id != *manager.store.id() {
             return manager.connect(&node.id).await;
         }
-        let (near, far) = UnixStream::pair().map_err(|e| Error::from_cause("make a socket", &e))?;
+        let (near, far) = UnixStream::pair().map_err(|e| Error::from_cause("create a socket pair", &e))?;
         self.shared.config.executor.serve_api(far).await;
         Ok(near)
     }
 
-    /// All networks of the cluster by id.
+    /// Lists all cluster networks sorted by ID.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not an active manager or cannot catch up with the leader.
     pub async fn networks(&self) -> Result<Vec<Network>> {
         let state = self.state().await?;
         Ok(state.networks().sorted().into_iter().map(|network| network.network.clone()).collect())
     }
 
-    /// A network by id, name or unique prefix of an id.
+    /// Looks up a network by ID, name or unique ID prefix.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `reference` is unknown or ambiguous, or if [`Cluster::state`] fails.
     pub async fn network(&self, reference: &str) -> Result<Network> {
         let state = self.state().await?;
         Ok(find::network(&state, reference)?.network.clone())
     }
 
-    /// All secrets by id, without data.
+    /// Lists all secrets sorted by ID, without their data.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not an active manager or cannot catch up with the leader.
     pub async fn secrets(&self) -> Result<Vec<Secret>> {
         let state = self.state().await?;
         Ok(state.secrets().sorted().into_iter().map(|secret| public_secret(secret)).collect())
     }
 
-    /// A secret by id, name or unique prefix of an id, without data.
+    /// Looks up a secret by ID, name or unique ID prefix, without its data.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `reference` is unknown or ambiguous, or if [`Cluster::state`] fails.
     pub async fn secret(&self, reference: &str) -> Result<Secret> {
         let state = self.state().await?;
         Ok(public_secret(find::secret(&state, reference)?.as_ref()))
     }
 
-    /// All configs by id, with data.
+    /// Lists all configs sorted by ID, including their data.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not an active manager or cannot catch up with the leader.
     pub async fn configs(&self) -> Result<Vec<Config>> {
         let state = self.state().await?;
         Ok(state.configs().sorted().into_iter().map(|config| Config::clone(config)).collect())
     }
 
-    /// A config by id, name or unique prefix of an id, with data.
+    /// Looks up a config by ID, name or unique ID prefix, including its data.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `reference` is unknown or ambiguous, or if [`Cluster::state`] fails.
     pub async fn config(&self, reference: &str) -> Result<Config> {
         let state = self.state().await?;
         Ok(Config::clone(find::config(&state, reference)?.as_ref()))
     }
 
-    /// The output of a service's tasks, from all nodes.
+    /// Streams the logs of a service's tasks from all nodes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not an active manager, `reference` is unknown or ambiguous, or the leader is
+    /// unreachable.
     pub async fn service_logs(&self, reference: &str, options: LogOptions) -> Result<LogMessages> {
         let manager = self.manager()?;
         let service = find::service(self.state().await?.as_ref(), reference)?;
@@ -135,7 +201,12 @@ impl Cluster {
             .await
     }
 
-    /// The output of a run, or of its shards with these names. If it is followed, it ends with the run.
+    /// Streams the logs of a run, or only of the named `shards`. In follow mode, the stream ends when the run
+    /// finishes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not an active manager or the leader is unreachable.
     pub async fn run_logs(
         &self,
         run: RunId,
@@ -145,7 +216,12 @@ impl Cluster {
         self.manager()?.logs(LogRequest { run: Some(run), shards, options, ..LogRequest::default() }).await
     }
 
-    /// The output of a task, whichever node it is on.
+    /// Streams the logs of a task on any node.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not an active manager, `reference` is unknown or ambiguous, or the leader is
+    /// unreachable.
     pub async fn task_logs(&self, reference: &str, options: LogOptions) -> Result<LogMessages> {
         let manager = self.manager()?;
         let task = find::task(self.state().await?.as_ref(), reference)?;
@@ -153,8 +229,8 @@ impl Cluster {
     }
 }
 
-/// Raft knows the leader at once. The leader's notes in the node objects may be older, or come from a leader
-/// that was lost.
+/// Returns `node` with its manager status refreshed from the backend. The stored status may be stale or
+/// written by a former leader.
 fn as_seen(manager: &Manager, node: &Node) -> Node {
     let mut node = node.clone();
     let leader = manager.store.leader();
@@ -198,7 +274,7 @@ fn public_service(service: &Service) -> Service {
     service
 }
 
-/// A task without credentials.
+/// Returns a copy of `task` with registry credentials removed.
 pub fn public_task(task: &Task) -> Task {
     let mut task = task.clone();
     hide_auth(&mut task.spec);

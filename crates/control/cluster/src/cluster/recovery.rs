@@ -1,5 +1,7 @@
-//! Backups, and the two ways to go on after a loss: a restore from a backup, and a repair from what a manager still has. Both
-//! begin a new generation with this node as its only member. Other managers follow when they hear of it.
+//! Backups and disaster recovery.
+//!
+//! A restore starts from a backup, and a repair from a surviving manager's state. Both start a new generation
+//! with this node as the only member. Other managers switch to it when they discover it.
 
 mod repair;
 mod restore;
@@ -20,10 +22,11 @@ use gantry_planner::State;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// A backup begins with this, the name of its key and a line feed. The rest is sealed.
+/// Backup file prefix. It is followed by the key fingerprint, a line feed and the sealed payload.
 const MAGIC: &str = "gantry swarm backup ";
 const SEAL_LABEL: &str = "the backup";
-const REJOIN_HINT: &str = "it drops its own state and follows. If it is gone for good, demote and remove it.";
+const REJOIN_HINT: &str =
+    "it will discard its own state and rejoin. If it is permanently lost, demote and remove it.";
 
 #[derive(Serialize, Deserialize)]
 struct Backup {
@@ -32,26 +35,29 @@ struct Backup {
 }
 
 impl Backup {
-    /// Blocks.
+    /// Encodes and encrypts the backup. Blocks the calling thread.
     fn write(&self) -> Result<Vec<u8>> {
         let key = StoreKey::from_state(&self.state)?;
         Ok([format!("{MAGIC}{}\n", key.name()).into_bytes(), key.seal(SEAL_LABEL, self)?].concat())
     }
 
-    /// Blocks.
+    /// Decrypts and decodes a backup. Blocks the calling thread.
     fn read(bytes: &[u8], key: &StoreKey) -> Result<Self> {
         let rest = bytes.strip_prefix(MAGIC.as_bytes());
         let parts = rest.and_then(|rest| rest.split_at_checked(key.name().len() + 1));
-        let (name, sealed) =
-            parts.ok_or_else(|| Error::invalid("read the backup: `gantry swarm backup` did not write it"))?;
+        let (name, sealed) = parts.ok_or_else(|| {
+            Error::invalid("invalid backup: the file was not created by `gantry swarm backup`")
+        })?;
         if name.trim_ascii_end() != key.name().as_bytes() {
-            return Err(Error::invalid("read the backup: it is of another swarm than this store key"));
+            return Err(Error::invalid(
+                "failed to read the backup: the store key belongs to a different swarm",
+            ));
         }
         key.unseal(SEAL_LABEL, sealed)
     }
 }
 
-/// How much a state holds, and its last change by a user.
+/// Summarizes the object counts in `state` and the most recent change made by a user.
 fn summary(state: &State) -> String {
     let count = |count: usize, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
     let mut text = [
@@ -66,10 +72,7 @@ fn summary(state: &State) -> String {
     let secrets = state.secrets().iter().map(|it| (it.updated_at, "secret", &it.spec.name));
     let configs = state.configs().iter().map(|it| (it.updated_at, "config", &it.spec.name));
     if let Some((Some(at), kind, name)) = services.chain(secrets).chain(configs).max() {
-        text.push_str(&format!(
-            "; the last to change was {kind} {name}, at {}",
-            seconds(Time::timestamp(at))
-        ));
+        text.push_str(&format!("; the last change was to {kind} {name} at {}", seconds(Time::timestamp(at))));
     }
     text
 }
@@ -78,8 +81,8 @@ fn seconds(time: Timestamp) -> String {
     format!("{time:.0}")
 }
 
-/// Keeps a leader of the old store from acknowledging more writes. If that can't be reached, it follows when it hears of the
-/// new one.
+/// Fences the old store so that its leader acknowledges no more writes. An unreachable leader switches over
+/// once it discovers the new generation.
 async fn supersede(old: &Manager, generation: u64) {
     let store = old.store.description();
     let ended = match &store.etcd {
@@ -88,23 +91,29 @@ async fn supersede(old: &Manager, generation: u64) {
         None => Ok(()),
     };
     if let Err(error) = ended {
-        tracing::info!(%error, "the old store does not learn that it is replaced");
+        tracing::info!(%error, "failed to mark the old store as superseded");
     }
 }
 
-/// What becomes of a manager that takes no part in a recovery.
+/// Formats the note for a manager that is unreachable during a recovery.
 fn absent(name: &str) -> String {
-    format!("Manager {name} does not answer. If it comes back, {REJOIN_HINT}")
+    format!("Manager {name} is unreachable. If it comes back, {REJOIN_HINT}")
 }
 
 impl Cluster {
-    /// The whole state, sealed under the store key. Without a leader it is what this manager knows.
+    /// Returns the full cluster state, encrypted with the store key. Without a leader, backs up this
+    /// manager's local copy.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`Cluster::state`] fails or this manager has no cluster state.
     pub async fn backup(&self) -> Result<Vec<u8>> {
         let backup = Backup { state: State::clone(&*self.state().await?), made_at: self.now() };
         blocking(move || backup.write()).await
     }
 
-    /// Lets this node go on with a state, in a new generation at this place. A failure leaves the node as it was.
+    /// Restarts this node from `state` in a new generation stored at `place`. On failure, the node is left
+    /// unchanged.
     pub(super) async fn continue_with(
         &self,
         node: &Node,
@@ -121,7 +130,7 @@ impl Cluster {
         tracing::warn!(
             store = store.url(),
             generation = store.generation,
-            "the swarm goes on from this manager alone"
+            "restarting the swarm with this node as its only manager"
         );
         let manager = self.restart_single_node(node, settings, move || old.store_dir.switch(&store)).await?;
         wait_joined(&self.inside()?).await?;

@@ -1,4 +1,5 @@
-//! Writes of resources and of the feature version. Managers read resources through [`Cluster::state`].
+//! Write operations for resources and the feature version. Managers read resources through
+//! [`Cluster::state`].
 
 use super::Cluster;
 use crate::error::{Error, ErrorKind, Result};
@@ -13,27 +14,36 @@ use gantry_resources::silence::Silences;
 use gantry_resources::{RawResource, Resource, ResourceKey};
 use std::sync::Arc;
 
-/// How often a status is read and written again if the resource changes meanwhile.
+/// Maximum attempts at a status update that conflicts with concurrent writes.
 const MAX_STATUS_ATTEMPTS: usize = 10;
 
 impl Cluster {
-    /// Writes the name, labels and spec of a resource. See [`kinds::put`] for the errors.
+    /// Writes a resource's name, labels and spec.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kind is unknown, the resource is invalid, [`kinds::put`] rejects it, this node is not a
+    /// manager, or there is no leader.
     pub async fn put_resource(&self, mut resource: RawResource, mode: PutMode) -> Result<()> {
         kinds::find(&resource.kind)?.check(&resource)?;
         resource.metadata.id = ResourceId::from_random(crate::manager::writes::random()?);
         self.write_resource(Request::PutResource { resource: Box::new(resource), mode }).await.map(drop)
     }
 
-    /// Removes a resource, or marks it for removal if it has finalizers. See [`kinds::remove`] for the errors.
+    /// Removes a resource, or marks it for removal if it has finalizers.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`kinds::remove`] rejects the removal, this node is not a manager, or there is no leader.
     pub async fn remove_resource(&self, key: ResourceKey) -> Result<()> {
         self.write_resource(Request::RemoveResource(key)).await.map(drop)
     }
 
-    /// Returns the silences of alerts. A worker asks the leader, and the caller must limit the time for that.
+    /// Returns all alert silences. On a worker this queries the leader, and the caller must apply a timeout.
     ///
     /// # Errors
     ///
-    /// Fails if this node is in a cluster and cannot read its state.
+    /// Fails if this node is in a cluster and cannot read the cluster state.
     pub async fn silences(&self) -> Result<Silences> {
         if let Some(state) = self.known_state() {
             return Ok(gantry_planner::silence::all(&state));
@@ -48,10 +58,15 @@ impl Cluster {
             .call(|channel| async move { DispatcherClient::new(channel).list_silences(Empty {}).await })
             .await?;
         crate::json::from_slice(&reply.get_ref().data)
-            .map_err(|error| Error::from_cause("read the leader's silences", &error))
+            .map_err(|error| Error::from_cause("decode the silences from the leader", &error))
     }
 
-    /// Starts a deployment that was admitted. See [`gantry_planner::application::submit`] for the errors.
+    /// Starts a deployment that has passed admission.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`gantry_planner::application::submit`] rejects it, this node is not a manager, or there is
+    /// no leader.
     pub async fn deploy(&self, mut submission: Submission) -> Result<()> {
         for id in &mut submission.ids {
             *id = ResourceId::from_random(crate::manager::writes::random()?);
@@ -59,12 +74,14 @@ impl Cluster {
         self.write_resource(Request::Deploy(Box::new(submission))).await.map(drop)
     }
 
-    /// Changes the status of a resource. `change` gets the resource's id and its status, and returns whether it
-    /// changed anything, which is also the result. It may be called more than once.
+    /// Updates a resource's status and returns whether it changed.
+    ///
+    /// `change` receives the resource ID and status, and returns whether it modified the status. It is called
+    /// again after a write conflict.
     ///
     /// # Errors
     ///
-    /// Fails with [`ErrorKind::NotFound`] if the resource does not exist, or if there is no leader.
+    /// Returns [`ErrorKind::NotFound`] if the resource does not exist. Also fails if there is no leader.
     pub async fn update_status<R: Resource<Status: Clone>>(
         &self,
         name: &str,
@@ -86,11 +103,11 @@ impl Cluster {
         }
     }
 
-    /// Raises the cluster's feature version to that of this release. Afterwards no node can return to an older one.
+    /// Raises the cluster's feature version to that of this release. Nodes cannot be downgraded afterward.
     ///
     /// # Errors
     ///
-    /// Fails with their names if any nodes run an older release.
+    /// Fails if any nodes run an older release. The error lists them.
     pub async fn raise_feature_version(&self) -> Result<()> {
         self.write_resource(Request::RaiseFeatureVersion).await.map(drop)
     }
@@ -115,16 +132,22 @@ impl Cluster {
         }
     }
 
-    /// Sends a request that a leader of feature version 0 cannot parse.
+    /// Sends a request that leaders at feature version 0 cannot parse, and returns an upgrade hint if it
+    /// fails on such a leader.
     pub(super) async fn write_resource(&self, request: Request) -> Result<Reply> {
         self.write(request).await.map_err(|error| {
             let Ok(manager) = self.manager() else { return error };
             let (state, leader) = (manager.store.read(), manager.store.leader());
             match leader.filter(|_| !manager.store.leads()).and_then(|leader| state.node(&leader.node_id)) {
-                Some(node) if state.feature_version() == 0 && node.description.engine.feature_version == 0 => Error::precondition(format!(
-                    "the leader, node {}, runs an older release that does not support this request: upgrade it first",
-                    node.description.hostname
-                )),
+                Some(node)
+                    if state.feature_version() == 0 && node.description.engine.feature_version == 0 =>
+                {
+                    Error::precondition(format!(
+                        "the leader, node {}, runs an older release that does not support this request: \
+                     upgrade it first",
+                        node.description.hostname
+                    ))
+                }
                 _ => error,
             }
         })

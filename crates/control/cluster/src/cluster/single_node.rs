@@ -1,4 +1,5 @@
-//! A cluster of one node without a port. It lets a single machine run services before anybody has made a swarm.
+//! Single-node mode: a cluster with no network listener, which lets one machine run services before a swarm
+//! is initialized.
 
 use super::Cluster;
 use super::lifecycle::Addresses;
@@ -10,15 +11,15 @@ use crate::rpc::socket::{Listener, ManagerAddr};
 use gantry_model::id::NodeId;
 use gantry_planner::validate;
 
-/// So many names are told in a refusal.
+/// Maximum number of service names listed in an error.
 const MAX_LISTED_NAMES: usize = 3;
 
 impl Cluster {
-    /// Opens the port of a cluster that had none. Its services go on.
+    /// Converts a single-node cluster into a swarm that other nodes can join. Services keep running.
     pub(super) async fn let_others_in(&self, node: Node, request: &InitRequest) -> Result<NodeId> {
         let spec = validate::swarm_spec(request.spec.clone())?;
         let addresses = Addresses::asked(request)?;
-        // The user learns of an address in use before anything changes.
+        // Detect an address that is in use before changing anything.
         if let Some(listen) = addresses.listen {
             let place = ManagerAddr::Network(listen.to_string());
             drop(Listener::bind(&place).await.map_err(|error| {
@@ -32,7 +33,8 @@ impl Cluster {
         Ok(manager.store.id().clone())
     }
 
-    /// Ends the cluster of a node that joins another one. Services must not disappear by the way.
+    /// Tears down the single-node cluster before joining a swarm. Fails if that would discard services or
+    /// RBAC records.
     pub(super) async fn give_up(&self, node: &Node) -> Result<()> {
         if let Some(manager) = node.manager() {
             let state = manager.store.read();
@@ -48,7 +50,8 @@ impl Cluster {
             }
             if !state.rbac().is_empty() {
                 return Err(Error::precondition(
-                    "this node has users, roles or sockets of its own, which the other swarm does not know. Remove them first, or let the others join this node with \"docker swarm init\"",
+                    "cannot join the swarm: this node has users, roles or sockets of its own; remove them \
+                     first, or run \"docker swarm init\" and join the other nodes to this one",
                 ));
             }
         }
@@ -58,6 +61,7 @@ impl Cluster {
 
 fn has_services(names: &str) -> Error {
     Error::precondition(format!(
-        "this node runs services of its own, which the other swarm does not know: {names}. Remove them first, or let the others join this node with \"docker swarm init\""
+        "cannot join the swarm: this node runs services of its own: {names}; remove them first, or run \
+         \"docker swarm init\" and join the other nodes to this one"
     ))
 }

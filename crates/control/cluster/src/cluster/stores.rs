@@ -1,4 +1,4 @@
-//! The cluster's store as users see it: what it is, its key, and its move to another one.
+//! User-facing store operations: inspecting the store, reading its key and moving to another store.
 
 use super::Cluster;
 use crate::backend::key::StoreKey;
@@ -10,9 +10,9 @@ use futures_util::StreamExt;
 use gantry_model::store::{EMBEDDED, ManagerInfo, StoreInfo, StoreSpec};
 use std::time::{Duration, Instant};
 
-/// How long the managers may take to start with a new store.
+/// Timeout for all managers to switch to a new store.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a manager that has lost the leader's answer waits for a sign that the state has moved.
+/// How long to wait for evidence that a move succeeded when the leader's response is lost.
 const LOST_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 async fn collect_info(manager: &Manager) -> Result<StoreInfo> {
@@ -25,7 +25,7 @@ async fn collect_info(manager: &Manager) -> Result<StoreInfo> {
         let hostname = state.node(&other.node_id).map(|node| node.description.hostname.clone());
         let (leader, index, error) = match standing {
             Ok(it) if it.store.generation != store.generation => {
-                (false, 0, format!("it has generation {} in {}", it.store.generation, it.store.url()))
+                (false, 0, format!("on generation {} in {}", it.store.generation, it.store.url()))
             }
             Ok(it) => (it.leads, it.knowledge.index, it.trouble.unwrap_or_default()),
             Err(error) => (false, 0, error.message),
@@ -47,31 +47,45 @@ async fn collect_info(manager: &Manager) -> Result<StoreInfo> {
 }
 
 impl Cluster {
-    /// This node's manager, even if its store has stopped.
+    /// Returns the local manager, even if its store has stopped.
     pub(super) fn any_manager(&self) -> Result<Manager> {
         self.inside()?.manager().ok_or_else(Error::not_manager)
     }
 
-    /// The store, and what each manager has of it. It needs no leader.
+    /// Returns the store's location and each manager's replication status. Works without a leader.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not a manager or the etcd configuration is invalid.
     pub async fn store(&self) -> Result<StoreInfo> {
         collect_info(&self.any_manager()?).await
     }
 
-    /// How many managers must work so that the store takes writes; `None` with etcd, where any one can.
+    /// Returns the quorum size. Returns `None` on non-managers and with etcd, where a single manager can
+    /// write.
     pub fn majority(&self) -> Option<usize> {
         let store = self.any_manager().ok()?.store;
         store.embedded().map(|_| store.voters().len() / 2 + 1)
     }
 
-    /// The key that opens backups and the state in etcd.
+    /// Returns the key that decrypts backups and the state in etcd.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not a manager or has no cluster state.
     pub fn store_key(&self) -> Result<String> {
         let store = self.any_manager()?.store;
         let known = store.description().etcd.as_ref().map(|access| access.key.clone());
         Ok(known.map_or_else(|| StoreKey::from_state(&store.read()), Ok)?.reveal())
     }
 
-    /// Moves the state to another store, and waits until all managers work with that. With `dry_run` they only check that
-    /// they could.
+    /// Moves the state to another store and waits for all managers to switch. With `dry_run`, only runs the
+    /// preflight checks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not a swarm manager, there is no leader, a manager cannot use the target store,
+    /// a concurrent move wins, or the managers do not switch in time.
     pub async fn move_store(&self, to: StoreSpec, dry_run: bool) -> Result<StoreInfo> {
         let manager = self.shared_manager()?;
         let old = manager.store.description().clone();
@@ -83,10 +97,10 @@ impl Cluster {
         match outcome {
             Ok(_) if dry_run => return self.store().await,
             Ok(_) => {}
-            // The leader starts again after a move, and that may cut off its answer.
+            // The leader restarts after a move, so its response may be lost.
             Err(error) if !dry_run && matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Internal) => {
                 let message = format!(
-                    "{}. `gantry swarm store inspect` says where the state is",
+                    "{}; run `gantry swarm store inspect` to see which store is active",
                     error.message.trim_end_matches('.')
                 );
                 let store = self
@@ -95,7 +109,7 @@ impl Cluster {
                     .map_err(|_| Error::new(error.kind, message))?;
                 if store.url != wanted {
                     return Err(Error::precondition(format!(
-                        "another move has taken the state to {}",
+                        "a concurrent operation moved the state to {}",
                         store.url
                     )));
                 }
@@ -110,13 +124,15 @@ impl Cluster {
             let late = store.managers.iter().filter(is_late);
             let late: String =
                 late.map(|manager| format!("; {}: {}", manager.hostname, manager.error)).collect();
-            Error::unavailable(format!("the state has moved, but not all managers work with it yet{late}"))
+            Error::unavailable(format!(
+                "the state was moved, but not all managers have switched to the new store yet{late}"
+            ))
         })?;
         old.remove_shared().await;
         Ok(store)
     }
 
-    /// Waits until the store is as wanted. The error is what was seen last.
+    /// Polls until `is_wanted` holds. On timeout, returns the last observed store info as the error.
     async fn await_store(
         &self,
         limit: Duration,

@@ -1,4 +1,5 @@
-//! Writes. The leader executes them, whichever node it is. When a write returns, this node sees its result.
+//! Write operations. They are forwarded to the leader, and their results are visible on this node by the time
+//! they return.
 
 use super::Cluster;
 use crate::config::Rotate;
@@ -16,12 +17,12 @@ use gantry_planner::{find, upgrade};
 use gantry_rbac::edit::Step;
 
 fn unexpected() -> Error {
-    Error::internal("the leader answered another request than this one")
+    Error::internal("unexpected response type from the leader")
 }
 
 impl Cluster {
-    /// The same cluster. The services that this handle changes say that the request with this span asked for it
-    /// (`traceparent`).
+    /// Returns a handle that records `trace` (a W3C `traceparent`) on the services that it creates or
+    /// updates.
     #[must_use]
     pub fn on_behalf_of(&self, trace: String) -> Cluster {
         Cluster { trace, ..self.clone() }
@@ -32,18 +33,32 @@ impl Cluster {
         manager.write(request).await
     }
 
-    /// Changes the cluster's specification and replaces tokens.
+    /// Updates the swarm spec and rotates the selected tokens and keys.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `version` is stale, the spec is invalid, or the cluster is in single-node mode. Also fails if
+    /// this node is not a manager or there is no leader.
     pub async fn update_swarm(&self, version: Version, spec: SwarmSpec, rotate: Rotate) -> Result<()> {
         self.shared_manager()?;
         self.write(Request::UpdateSwarm { version, spec: Box::new(spec), rotate }).await.map(drop)
     }
 
-    /// Returns when all nodes send connections to the tasks that run now, or after five seconds.
+    /// Waits up to five seconds for all nodes to route traffic to the currently running tasks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not a manager or there is no leader.
     pub async fn settle(&self) -> Result<()> {
         self.write(Request::Settle).await.map(drop)
     }
 
-    /// Creates a service. Returns its id and warnings.
+    /// Creates a service and returns its ID and any warnings.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spec is invalid or its name or a published port is in use. Also fails if this node is not
+    /// a manager or there is no leader.
     pub async fn create_service(&self, spec: ServiceSpec) -> Result<(ServiceId, Vec<String>)> {
         match self.write(Request::CreateService { spec: Box::new(spec), trace: self.trace.clone() }).await? {
             Reply::Service { id, warnings } => Ok((id, warnings)),
@@ -51,7 +66,12 @@ impl Cluster {
         }
     }
 
-    /// Updates a service, or returns it to its previous specification. Returns warnings.
+    /// Updates a service or rolls it back to its previous spec, and returns any warnings.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the service does not exist, `version` is stale, or the spec is invalid. Also fails if this
+    /// node is not a manager or there is no leader.
     pub async fn update_service(
         &self,
         reference: &str,
@@ -69,7 +89,13 @@ impl Cluster {
         }
     }
 
-    /// Begins to move a task to a node (`gantry_planner::live_migration`). Returns the id of the new task.
+    /// Starts a live migration of `task` to `node` and returns the new task's ID. See
+    /// `gantry_planner::live_migration`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the task or node does not exist, or the task cannot be migrated to that node. Also fails if
+    /// this node is not a manager or there is no leader.
     pub async fn begin_migration(&self, task: &TaskId, node: &str) -> Result<TaskId> {
         let fresh = TaskId::from_random(crate::manager::writes::random()?);
         self.write(Request::BeginMove { task: task.clone(), node: node.to_owned(), fresh: fresh.clone() })
@@ -77,24 +103,43 @@ impl Cluster {
         Ok(fresh)
     }
 
-    /// Lets the new task of a move run in place of the old one.
+    /// Completes a live migration by replacing the old task with `new`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `new` is not the target of a migration. Also fails if this node is not a manager or there is
+    /// no leader.
     pub async fn finish_migration(&self, new: &TaskId) -> Result<()> {
         self.write(Request::FinishMove { task: new.clone() }).await.map(drop)
     }
 
-    /// Removes the new task of a move. It is an error if the move is finished.
+    /// Aborts a live migration by removing its new task.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the migration has already completed. Also fails if this node is not a manager or there is no
+    /// leader.
     pub async fn abort_migration(&self, new: &TaskId) -> Result<()> {
         self.write(Request::GiveUpMove { task: new.clone() }).await.map(drop)
     }
 
     /// Removes a service.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `reference` is unknown or ambiguous. Also fails if this node is not a manager or there is no
+    /// leader.
     pub async fn remove_service(&self, reference: &str) -> Result<()> {
         let id = find::service(self.state().await?.as_ref(), reference)?.id.clone();
         self.write(Request::RemoveService { id }).await.map(drop)
     }
 
-    /// Asks something of a job. Returns the runs that this makes or stops. [`JobAction::RunFailed`] is refused if it
-    /// would repeat a run of a job outside `allowed`.
+    /// Performs an action on a job and returns the runs that it created or stopped.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the job does not exist or rejects the action, or if [`JobAction::RunFailed`] would rerun a
+    /// job outside `allowed`. Also fails if this node is not a manager or there is no leader.
     pub async fn ask_job(
         &self,
         reference: &str,
@@ -107,29 +152,52 @@ impl Cluster {
         }
     }
 
-    /// Takes the tasks of an outside scheduler: all of them, or none.
+    /// Atomically launches tasks on behalf of an external scheduler.
+    ///
+    /// # Errors
+    ///
+    /// Fails if any of the tasks is rejected. Also fails if this node is not a manager or there is no leader.
     pub async fn launch(&self, wanted: Launch) -> Result<()> {
         self.write(Request::Launch(Box::new(wanted))).await.map(drop)
     }
 
-    /// Fails unless a leader with a majority answers.
+    /// Checks that a leader with quorum is reachable.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not a manager or no such leader responds.
     pub async fn reach_leader(&self) -> Result<()> {
         self.write(Request::Read).await.map(drop)
     }
 
-    /// Changes the specification of a node: labels, availability, role.
+    /// Updates a node's labels, availability or role.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node does not exist, `version` is stale, or a demotion would lose quorum or the last
+    /// manager. Also fails if this node is not a manager or there is no leader.
     pub async fn update_node(&self, reference: &str, version: Version, spec: NodeSpec) -> Result<()> {
         let id = self.node(reference).await?.id;
         self.write(Request::UpdateNode { id, version, spec }).await.map(drop)
     }
 
-    /// Removes a node from the list if it is down. With `force`, the node may also be up.
+    /// Removes a node from the cluster.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the target does not exist, is a manager, or is not down and `force` is unset. Also fails if
+    /// this node is not a manager or there is no leader.
     pub async fn remove_node(&self, reference: &str, force: bool) -> Result<()> {
         let id = self.node(reference).await?.id;
         self.write(Request::RemoveNode { id, force }).await.map(drop)
     }
 
     /// Creates a network.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spec is invalid or the name is in use. Also fails if this node is not a manager or there
+    /// is no leader.
     pub async fn create_network(&self, spec: NetworkSpec) -> Result<NetworkId> {
         match self.write(Request::CreateNetwork { spec: Box::new(spec) }).await? {
             Reply::Network(id) => Ok(id),
@@ -137,13 +205,23 @@ impl Cluster {
         }
     }
 
-    /// Removes a network that nothing uses.
+    /// Removes a network.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the network does not exist or is in use. Also fails if this node is not a manager or there is
+    /// no leader.
     pub async fn remove_network(&self, reference: &str) -> Result<()> {
         let id = find::network(self.state().await?.as_ref(), reference)?.network.id.clone();
         self.write(Request::RemoveNetwork { id }).await.map(drop)
     }
 
     /// Creates a secret.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spec is invalid or the name is in use. Also fails if this node is not a manager or there
+    /// is no leader.
     pub async fn create_secret(&self, spec: DataSpec) -> Result<SecretId> {
         match self.write(Request::CreateSecret { spec }).await? {
             Reply::Secret(id) => Ok(id),
@@ -151,19 +229,34 @@ impl Cluster {
         }
     }
 
-    /// Changes the labels of a secret.
+    /// Updates a secret's labels.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the secret does not exist, `version` is stale, or `spec` changes more than labels. Also fails
+    /// if this node is not a manager or there is no leader.
     pub async fn update_secret(&self, reference: &str, version: Version, spec: DataSpec) -> Result<()> {
         let id = find::secret(self.state().await?.as_ref(), reference)?.id.clone();
         self.write(Request::UpdateSecret { id, version, spec }).await.map(drop)
     }
 
-    /// Removes a secret that nothing uses.
+    /// Removes a secret.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the secret does not exist or is in use. Also fails if this node is not a manager or there is
+    /// no leader.
     pub async fn remove_secret(&self, reference: &str) -> Result<()> {
         let id = find::secret(self.state().await?.as_ref(), reference)?.id.clone();
         self.write(Request::RemoveSecret { id }).await.map(drop)
     }
 
     /// Creates a config.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spec is invalid or the name is in use. Also fails if this node is not a manager or there
+    /// is no leader.
     pub async fn create_config(&self, spec: DataSpec) -> Result<ConfigId> {
         upgrade::check_config(&spec)?;
         match self.write(Request::CreateConfig { spec }).await? {
@@ -172,27 +265,48 @@ impl Cluster {
         }
     }
 
-    /// Changes the labels of a config.
+    /// Updates a config's labels.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the config does not exist, `version` is stale, or `spec` is invalid or changes more than
+    /// labels. Also fails if this node is not a manager or there is no leader.
     pub async fn update_config(&self, reference: &str, version: Version, spec: DataSpec) -> Result<()> {
         upgrade::check_config(&spec)?;
         let id = find::config(self.state().await?.as_ref(), reference)?.id.clone();
         self.write(Request::UpdateConfig { id, version, spec }).await.map(drop)
     }
 
-    /// Removes a config that nothing uses.
+    /// Removes a config.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the config does not exist or is in use. Also fails if this node is not a manager or there is
+    /// no leader.
     pub async fn remove_config(&self, reference: &str) -> Result<()> {
         let id = find::config(self.state().await?.as_ref(), reference)?.id.clone();
         self.write(Request::RemoveConfig { id }).await.map(drop)
     }
 
-    /// Changes users, groups, roles, tokens or sockets: all steps, or none.
+    /// Atomically applies changes to users, groups, roles, tokens or sockets.
+    ///
+    /// # Errors
+    ///
+    /// Fails if any step is invalid or conflicts with the current records. Also fails if this node is not a
+    /// manager or there is no leader.
     pub async fn edit_rbac(&self, steps: Vec<Step>) -> Result<()> {
         self.write(Request::EditRights(steps)).await.map(drop)
     }
 
-    /// Attaches a container of this node to a cluster network. This works on workers too. Returns after the
-    /// executor has applied the overlay state with the attachment. A repeated request for the same container
-    /// and network returns the same attachment.
+    /// Attaches a local container to a cluster network. Also works on workers.
+    ///
+    /// Returns once the executor has applied the overlay state containing the attachment. Idempotent for a
+    /// given container and network.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not in a cluster, the leader is unreachable or rejects the request, or the
+    /// assignment does not arrive in time.
     pub async fn attach_network(&self, request: AttachRequest) -> Result<Attachment> {
         let node = self.inside()?;
         let request = AttachRequest { node: node.settings().node_id, ..request };
@@ -200,12 +314,20 @@ impl Cluster {
     }
 
     /// Detaches a container from a cluster network.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not in a cluster, or the leader is unreachable or rejects the request.
     pub async fn detach_network(&self, task: &TaskId) -> Result<()> {
         self.inside()?.agent().detach(task.clone()).await
     }
 
-    /// The attachments of this node's containers to cluster networks, according to the node's assignment.
-    /// They are known without a manager, and also after a restart.
+    /// Returns the cluster network attachments of local containers. They come from the persisted assignment,
+    /// so no manager is needed, even after a restart.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not an active cluster member.
     pub fn attachments(&self) -> Result<Vec<Attachment>> {
         Ok(self.inside()?.agent().attachments())
     }

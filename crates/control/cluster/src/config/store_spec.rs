@@ -1,4 +1,4 @@
-//! Parses the URL of a store: `embedded`, or the address of an etcd.
+//! Parses store URLs: `embedded` or an etcd address.
 
 use crate::error::{Error, Result};
 use gantry_model::store::StoreSpec;
@@ -7,47 +7,50 @@ use std::net::Ipv6Addr;
 const DEFAULT_PORT: u16 = 2379;
 const DEFAULT_PREFIX: &str = "/gantry";
 
-/// Where an etcd is.
+/// A parsed etcd address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Address {
     /// Host and port of each member.
     pub members: Vec<(String, u16)>,
-    /// What all our keys begin with, without a slash at its end.
+    /// Key prefix, without a trailing slash.
     pub prefix: String,
     /// Whether connections use TLS.
     pub tls: bool,
 }
 
 impl Address {
-    /// The address of the etcd; `None` for the embedded store.
+    /// Parses the etcd address in `spec`. Returns `None` for the embedded store.
     pub(crate) fn parse(spec: &StoreSpec) -> Result<Option<Address>> {
         if spec.is_embedded() {
             return match *spec == (StoreSpec { url: spec.url.clone(), ..StoreSpec::default() }) {
                 true => Ok(None),
-                false => Err(Error::invalid("the embedded store takes no certificate and no user")),
+                false => {
+                    Err(Error::invalid("the embedded store does not accept certificate or user options"))
+                }
             };
         }
-        // The message must not repeat the password.
+        // Do not echo the URL, which may contain a password.
         if spec.url.contains('@') {
-            return Err(Error::invalid("the store's address holds a user: give it with --store-user"));
+            return Err(Error::invalid("the store URL must not contain credentials: use --store-user"));
         }
         let invalid = |reason: &str| Error::invalid(format!("invalid store {:?}: {reason}", spec.url));
         let Some((scheme @ ("etcd" | "etcds"), rest)) = spec.url.split_once("://") else {
-            return Err(invalid("it is neither \"embedded\" nor etcd://HOST:PORT,…[/PREFIX]"));
+            return Err(invalid("expected \"embedded\" or etcd://HOST:PORT,…[/PREFIX]"));
         };
         if spec.cert.is_empty() != spec.key.is_empty() {
-            return Err(invalid("--store-cert and --store-key belong together"));
+            return Err(invalid("--store-cert and --store-key must be used together"));
         }
         if spec.user.is_empty() != spec.password.is_empty() {
-            return Err(invalid("a user needs a password, and a password a user"));
+            return Err(invalid("user and password must be specified together"));
         }
         let (hosts, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         if !path.chars().all(|c| c.is_ascii_alphanumeric() || "/-_.".contains(c)) {
             return Err(invalid(
-                "its prefix may have letters, digits and /-_. (members are HOST:PORT,HOST:PORT)",
+                "the prefix may only contain letters, digits and /-_. (list members as HOST:PORT,HOST:PORT)",
             ));
         }
-        let member = |text| member(text).ok_or_else(|| invalid(&format!("{text:?} is no HOST:PORT")));
+        let member =
+            |text| member(text).ok_or_else(|| invalid(&format!("{text:?} is not a valid HOST:PORT")));
         let prefix =
             Some(path.trim_end_matches('/')).filter(|path| !path.is_empty()).unwrap_or(DEFAULT_PREFIX);
         Ok(Some(Address {

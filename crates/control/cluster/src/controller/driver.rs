@@ -1,4 +1,4 @@
-//! The driver: runs the registered controllers for one term, with backoff and a record of their failures.
+//! Runs the registered controllers for one term, retrying with backoff and recording failures.
 
 use super::{Controller, Step, StoreWatch, Term};
 use crate::backend::ProposeError;
@@ -17,26 +17,26 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-/// The backoff after the store refused a batch: another write was faster, and is about to be visible.
+/// Backoff after a write conflict. It is short because the winning write is about to become visible.
 const CONFLICT_BACKOFF: Duration = Duration::from_millis(5);
 /// The backoff after any other failure.
 const ERROR_BACKOFF: Duration = Duration::from_millis(200);
-/// Both grow linearly with consecutive failures, up to this.
+/// Upper bound for both backoffs, which grow linearly with consecutive failures.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
-/// The longest wait, so that a clock that jumps does not stop the cluster.
+/// Maximum idle time, so that a clock jump cannot stall the cluster.
 const MAX_SLEEP: Duration = Duration::from_secs(30);
-/// New tasks in one batch: about a megabyte.
+/// Maximum number of new tasks per batch (about 1 MB).
 const MAX_NEW_TASKS: usize = 1000;
-/// After a CPU-bound plan without changes, the next one waits this many times as long as it took. Otherwise planning
-/// would use a whole CPU while the tasks of large services report.
+/// Idle time after a CPU-bound plan without changes, as a multiple of the planning time. Without it, status
+/// reports from large services would keep a CPU fully busy.
 const IDLE_FACTOR: u32 = 5;
-/// A shorter delay is skipped, and a longer one is cut.
+/// Bounds for the idle delay. Shorter delays are skipped and longer ones are capped.
 const IDLE_DELAY_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 type Start = Arc<dyn Fn(Term, Failures) -> BoxFuture<'static, ()> + Send + Sync>;
 type Failures = Arc<Mutex<BTreeMap<&'static str, String>>>;
 
-/// The controllers of a node. Clones are handles to the same list.
+/// Registry of a node's controllers. Clones share the same registry.
 #[derive(Clone, Default)]
 pub struct Controllers {
     starts: watch::Sender<Vec<Start>>,
@@ -46,14 +46,15 @@ pub struct Controllers {
 /// A controller whose last step failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ControllerFailure {
-    /// [`Controller::NAME`].
+    /// The controller's [`Controller::NAME`].
     pub controller: &'static str,
-    /// The error.
+    /// Error message from the failed step.
     pub error: String,
 }
 
 impl Controllers {
-    /// Adds a controller. `new` is called for each term, including a current one, and after a panic.
+    /// Registers a controller. `new` constructs it for every term, including one in progress, and again after
+    /// a panic.
     pub fn register<C: Controller>(&self, new: impl Fn(&Term) -> C + Send + Sync + 'static) {
         let new = Arc::new(new);
         let start = move |term: Term, failures: Failures| {
@@ -61,9 +62,7 @@ impl Controllers {
             async move {
                 loop {
                     let _panic = AssertUnwindSafe(drive(new(&term), &term, &failures)).catch_unwind().await;
-                    failures
-                        .lock()
-                        .insert(C::NAME, "it panicked; the daemon's log has the message".to_owned());
+                    failures.lock().insert(C::NAME, "the controller panicked; see the daemon log".to_owned());
                     sleep(MAX_BACKOFF).await;
                 }
             }
@@ -72,7 +71,7 @@ impl Controllers {
         self.starts.send_modify(|starts| starts.push(Arc::new(start)));
     }
 
-    /// Returns the controllers whose last step failed; none unless this node is the leader.
+    /// Returns the controllers whose last step failed. Always empty unless this node is the leader.
     pub fn failures(&self) -> Vec<ControllerFailure> {
         let failures = self.failures.lock();
         failures
@@ -81,7 +80,7 @@ impl Controllers {
             .collect()
     }
 
-    /// Runs all controllers until `end`. None of them runs any more when this returns.
+    /// Runs all controllers until `end` resolves, then waits for them to stop.
     pub(crate) async fn run(&self, term: Term, end: impl Future<Output = ()>) {
         let (mut running, mut starts) = (JoinSet::new(), self.starts.subscribe());
         let start_all = async {
@@ -133,7 +132,7 @@ async fn drive<C: Controller>(mut controller: C, term: &Term, failures: &Failure
                 }
             }
             Err((error, backoff)) => {
-                tracing::debug!(controller = C::NAME, %error, "a step of a controller failed; planning again");
+                tracing::debug!(controller = C::NAME, %error, "controller step failed; retrying");
                 failures.lock().insert(C::NAME, error.message);
                 failed += 1;
                 sleep(backoff.saturating_mul(failed).min(MAX_BACKOFF)).await;
@@ -144,12 +143,12 @@ async fn drive<C: Controller>(mut controller: C, term: &Term, failures: &Failure
 
 /// How long a controller waits after a step without changes.
 struct Idle {
-    /// Changes do not wake it during this time.
+    /// Initial delay during which changes do not wake the controller.
     rest: Option<Duration>,
     until: Instant,
 }
 
-/// `None` after changes, or else an error with its backoff.
+/// Result of a step: the idle period (`None` if changes were written), or an error and its backoff.
 type Outcome = Result<Option<Idle>, (Error, Duration)>;
 
 async fn step<C: Controller>(
@@ -183,7 +182,7 @@ async fn step<C: Controller>(
         }
         Err(refused @ ProposeError::Refused(_)) => Err((Error::internal(chain(&refused)), CONFLICT_BACKOFF)),
         Err(error) => {
-            // The batch may still be committed. The state is certain only after a later, empty one.
+            // The batch may still be committed. Commit an empty batch as a barrier before replanning.
             while term.manager.store.propose(Vec::new()).await.is_err() {
                 sleep(ERROR_BACKOFF).await;
             }
@@ -200,8 +199,10 @@ async fn write(term: &Term, changes: Vec<Change>) -> Result<(), ProposeError> {
     Ok(())
 }
 
-/// A plan is one batch, but for very many new tasks of services. Those follow in batches of their own, between which the store
-/// takes other writes. If they are lost, the next plan finds their slots empty.
+/// Splits a plan into batches.
+///
+/// A plan is normally one batch. New service tasks beyond [`MAX_NEW_TASKS`] go into extra batches so that
+/// other writes can interleave. If those batches are lost, the next plan fills the empty slots.
 fn batches(changes: Vec<Change>) -> Vec<Vec<Change>> {
     let (mut batches, mut count) = (vec![Vec::new()], 0);
     for change in changes {

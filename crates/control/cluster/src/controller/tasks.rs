@@ -1,10 +1,10 @@
-//! Slow effects that run beside a controller's loop.
+//! Background tasks for a controller's slow effects.
 
 use std::collections::HashMap;
 use tokio::task::{Id, JoinError, JoinSet};
 
-/// Background tasks, each with a key that says what it works on. Dropping this aborts them, so they end with the
-/// controller's term.
+/// A set of background tasks, each keyed by the object that it works on. Dropping the set aborts them, so
+/// they never outlive the controller's term.
 pub struct Tasks<K, T = ()> {
     set: JoinSet<T>,
     keys: HashMap<Id, K>,
@@ -18,12 +18,12 @@ impl<K, T> Default for Tasks<K, T> {
 }
 
 impl<K, T: Send + 'static> Tasks<K, T> {
-    /// Starts a task.
+    /// Spawns a background task under `key`.
     pub fn spawn(&mut self, key: K, task: impl Future<Output = T> + Send + 'static) {
         self.keys.insert(self.set.spawn(gantry_task::boxed(task)).id(), key);
     }
 
-    /// Returns the results of the tasks that have finished since the last call. Tasks that panicked have none.
+    /// Returns the results of tasks that finished since the last call, omitting tasks that panicked.
     pub fn take_finished(&mut self) -> Vec<(K, T)> {
         while let Some(joined) = self.set.try_join_next_with_id() {
             self.record(joined);
@@ -36,7 +36,7 @@ impl<K, T: Send + 'static> Tasks<K, T> {
         self.keys.values()
     }
 
-    /// Waits until a task finishes; forever if there is none.
+    /// Waits for a task to finish. Never returns if the set is empty.
     pub async fn wait(&mut self) {
         match self.set.join_next_with_id().await {
             Some(joined) => self.record(joined),

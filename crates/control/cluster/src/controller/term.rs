@@ -11,10 +11,10 @@ use tokio::sync::{OnceCell, watch};
 
 /// How long a new leader waits for the first heartbeats of the other managers.
 const CLOCK_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often it checks for them.
+/// Polling interval while waiting for the other managers' heartbeats.
 const CLOCK_SYNC_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What controllers know about the current term. Clones are handles to the same term.
+/// A controller's handle to the current leadership term. Clones refer to the same term.
 #[derive(Clone)]
 pub struct Term {
     pub(crate) manager: Manager,
@@ -33,22 +33,25 @@ impl Term {
         self.manager.store.read()
     }
 
-    /// Returns a randomly seeded source of ids, for one plan.
+    /// Returns a randomly seeded ID generator for one plan.
     ///
     /// # Errors
     ///
-    /// Fails if the kernel provides no random bytes.
+    /// Fails if the system random number generator fails.
     pub fn ids(&self) -> Result<Ids> {
-        crate::identity::random().map(Ids::new).map_err(|error| Error::from_cause("generate ids", &error))
+        crate::identity::random().map(Ids::new).map_err(|error| Error::from_cause("generate IDs", &error))
     }
 
-    /// Returns once the cluster's time is reliable enough to start jobs by it.
+    /// Waits until the cluster time is reliable enough for scheduling jobs.
     pub(crate) async fn clocks_synced(&self) {
         self.clock_sync.get_or_init(|| self.learn_time()).await;
     }
 
-    /// Waits for the clocks of the other managers, if there are jobs. This one's may have changed since it was recorded, in a
-    /// reboot for example. Those that are not heard go on from their records, whatever happens to this clock later.
+    /// Waits for clock readings from the other managers if any jobs exist.
+    ///
+    /// The local clock may have changed since its skew was recorded, for example across a reboot. Managers
+    /// that do not report get a reading based on their recorded skew, which later changes to the local clock
+    /// do not affect.
     async fn learn_time(&self) {
         let store = &self.manager.store;
         let is_unheard = |id: &NodeId| id != store.id() && store.clocks().ahead(id).is_none();
@@ -66,11 +69,11 @@ impl Term {
     }
 }
 
-/// Tells a controller about batches that were applied since it last observed.
+/// Notifies a controller of batches applied since its last observation.
 pub struct StoreWatch(pub(super) watch::Receiver<u64>);
 
 impl StoreWatch {
-    /// Waits for such a batch.
+    /// Waits for a batch that the controller has not observed yet.
     pub async fn changed(&mut self) {
         if self.0.changed().await.is_err() {
             // The store has stopped, so the term is about to end.

@@ -1,4 +1,5 @@
-//! The client of etcd. It uses one member at a time, and takes the next one when that fails. So every call may be repeated.
+//! An etcd client that uses one member at a time and fails over to the next. Any request may be retried, so
+//! all must be idempotent.
 
 use super::proto::auth_client::AuthClient;
 use super::proto::compare::{Expected, Target};
@@ -33,14 +34,14 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
-/// The next member is tried after this time, while the earlier attempts go on.
+/// Delay before trying the next member in parallel with earlier connection attempts.
 const STAGGER_DELAY: Duration = Duration::from_millis(100);
-/// How long a call may take, or a connection with its log-in.
+/// Timeout for one request, or for connecting and authenticating.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// For how long failed calls are repeated. An election in etcd takes less.
+/// How long failed requests are retried. Long enough to cover an etcd election.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A client. Clones share the connection.
+/// An etcd client. Clones share the connection.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -50,25 +51,25 @@ struct Shared {
     spec: StoreSpec,
     address: Address,
     tls: Option<Arc<ClientConfig>>,
-    /// The last attempt to connect, and when it ended.
+    /// Completion time and result of the last connection attempt.
     last: Mutex<Option<(Instant, Result<Connection>)>>,
 }
 
 /// A connection to one member.
 #[derive(Clone)]
 struct Connection {
-    /// Its place in the list of members.
+    /// Index into the member list.
     member: usize,
     channel: Channel,
     token: Option<MetadataValue<Ascii>>,
-    /// Cancelled when a call has failed, so that the others do not wait for their own failure.
+    /// Canceled when a request fails, so that concurrent requests fail fast.
     lost: CancellationToken,
 }
 
 impl Connection {
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        // A member without a majority then refuses calls and ends watches. Otherwise they would wait.
+        // Makes a member without quorum reject requests and close watches instead of blocking.
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
         if let Some(token) = &self.token {
             request.metadata_mut().insert("token", token.clone());
@@ -83,19 +84,20 @@ impl Connection {
 }
 
 impl Client {
-    /// A client that connects on its first use.
+    /// Creates a client that connects on first use.
     pub fn new(spec: &StoreSpec) -> Result<Self> {
-        let address = Address::parse(spec)?.ok_or_else(|| Error::invalid("the embedded store is no etcd"))?;
+        let address = Address::parse(spec)?
+            .ok_or_else(|| Error::invalid("expected an etcd store, not the embedded store"))?;
         let tls = address.tls.then(|| tls::config(spec)).transpose()?;
         Ok(Self { shared: Arc::new(Shared { spec: spec.clone(), address, tls, last: Mutex::default() }) })
     }
 
-    /// What all our keys begin with.
+    /// Returns the key prefix.
     pub fn prefix(&self) -> &str {
         &self.shared.address.prefix
     }
 
-    /// Carries out `then` in one step if all conditions hold, and otherwise `otherwise`.
+    /// Atomically runs `then` if all conditions in `when` hold, or else `otherwise`.
     pub async fn txn(&self, when: Vec<Compare>, then: Vec<Op>, otherwise: Vec<Op>) -> Result<TxnOutcome> {
         let wrap = |ops: Vec<Op>| ops.into_iter().map(|op| RequestOp { request: Some(op) }).collect();
         let txn = TxnRequest { compare: when, success: wrap(then), failure: wrap(otherwise) };
@@ -110,12 +112,12 @@ impl Client {
         Ok(TxnOutcome { held: answer.succeeded, revision, found, more })
     }
 
-    /// Carries out operations in one step.
+    /// Runs `ops` in one unconditional transaction.
     pub async fn run(&self, ops: Vec<Op>) -> Result<TxnOutcome> {
         self.txn(Vec::new(), ops, Vec::new()).await
     }
 
-    /// Follows the keys of a folder from a revision on.
+    /// Watches all keys under `dir`, starting at `start_revision`.
     pub async fn watch(&self, dir: &str, start_revision: i64) -> Result<Watch> {
         let create = WatchCreateRequest { key: dir.to_owned(), range_end: end_of(dir), start_revision };
         let open = |connection: Connection| {
@@ -130,7 +132,7 @@ impl Client {
         self.call(CALL_TIMEOUT, open).await
     }
 
-    /// Makes a lease that lasts at least this long.
+    /// Grants a lease with a TTL of at least `life` and returns its ID.
     pub async fn grant(&self, life: Duration) -> Result<i64> {
         let ttl = life.as_secs_f64().ceil() as i64;
         let grant = |connection: Connection| async move {
@@ -140,23 +142,25 @@ impl Client {
         self.call(CALL_TIMEOUT, grant).await
     }
 
-    /// Renews a lease. Returns from when on its new life counts, or `None` if it has run out. A member that takes longer than
-    /// `limit` is given up.
+    /// Renews a lease and returns the start of its new TTL, or `None` if it has expired. Fails over if a
+    /// member takes longer than `limit`.
     pub async fn renew(&self, id: i64, limit: Duration) -> Result<Option<Instant>> {
         let renew = |connection: Connection| async move {
             let (sent, request) = (Instant::now(), connection.request(stream::iter([LeaseId { id }])));
             let mut answers =
                 LeaseClient::new(connection.channel).lease_keep_alive(request).await?.into_inner();
-            let answer =
-                answers.message().await?.ok_or_else(|| Status::unavailable("it does not renew leases"))?;
-            // A stream that is dropped before its end is reset, and etcd logs that.
+            let answer = answers
+                .message()
+                .await?
+                .ok_or_else(|| Status::unavailable("no response to the lease renewal"))?;
+            // Drain the stream: dropping it early causes a reset that etcd logs.
             answers.message().await?;
             Ok((answer.ttl > 0).then_some(sent))
         };
         self.call(limit, renew).await
     }
 
-    /// Ends a lease, and so deletes its keys.
+    /// Revokes a lease, which deletes its keys.
     pub async fn revoke(&self, id: i64) -> Result<()> {
         let revoke = |connection: Connection| async move {
             let request = connection.request(LeaseId { id });
@@ -200,7 +204,8 @@ impl Client {
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     }
 
-    /// The present connection, or one to the first member that works. Callers that wait meanwhile share the outcome.
+    /// Returns the current connection, or connects to the first healthy member. Concurrent callers share the
+    /// result.
     async fn connection(&self) -> Result<Connection> {
         let asked = Instant::now();
         let mut last = self.shared.last.lock().await;
@@ -233,12 +238,12 @@ impl Client {
         made
     }
 
-    /// Connects to a member, and checks that it has a majority and lets us read.
+    /// Connects to a member and verifies that it has quorum and grants read access.
     async fn connect(&self, member: usize) -> Result<Connection, MemberError> {
         let Shared { spec, address, tls, .. } = &*self.shared;
         let ((host, port), tls) = (address.members[member].clone(), tls.clone());
         let stream = open(host, port, tls).await.map_err(MemberError::Connect)?;
-        // The channel must not connect again by itself, because another member may be the better choice then.
+        // Prevent automatic reconnection, because failing over to another member may be better.
         let mut stream = Some(TokioIo::new(stream));
         let once = tower::service_fn(move |_| {
             future::ready(stream.take().ok_or(io::Error::other("connection lost")))
@@ -276,7 +281,7 @@ async fn open(host: String, port: u16, tls: Option<Arc<ClientConfig>>) -> io::Re
 /// Why a member could not be used.
 #[derive(Debug, thiserror::Error)]
 enum MemberError {
-    #[error("no answer in time")]
+    #[error("timed out")]
     Timeout,
     #[error("{}", chain(.0))]
     Connect(io::Error),
@@ -288,7 +293,7 @@ enum MemberError {
     MayNeedTls(Status),
 }
 
-/// The kind of an error that etcd itself has sent.
+/// Category of an error returned by the etcd server.
 enum ServerError {
     NoLeader,
     Transient,
@@ -296,8 +301,10 @@ enum ServerError {
     Other,
 }
 
-/// Returns the kind and the text of an error from etcd, or `None` if the transport failed. etcd uses one gRPC code
-/// for several of these errors, so its own client also tells them apart by their text (`rpctypes/error.go`).
+/// Classifies an etcd server error and returns it with its message, or `None` for transport errors.
+///
+/// Several errors share a gRPC code, so this matches on the message, as the official client does
+/// (`rpctypes/error.go`).
 fn server_error(status: &Status) -> Option<(ServerError, &str)> {
     let text = status.message().strip_prefix("etcdserver: ")?;
     let kind = match text {
@@ -309,7 +316,7 @@ fn server_error(status: &Status) -> Option<(ServerError, &str)> {
     Some((kind, text))
 }
 
-/// Whether another attempt may succeed, at another member or with another token.
+/// Returns whether a retry with another member or a new token may succeed.
 fn may_pass(status: &Status) -> bool {
     is_transport(status)
         || status.code() == Code::Unauthenticated
@@ -318,7 +325,7 @@ fn may_pass(status: &Status) -> bool {
 
 fn reason(status: &Status) -> String {
     match server_error(status) {
-        Some((ServerError::NoLeader, _)) => "it has no majority".to_owned(),
+        Some((ServerError::NoLeader, _)) => "no quorum".to_owned(),
         Some((_, text)) => text.to_owned(),
         None => cause_of(status),
     }
@@ -332,30 +339,30 @@ fn waiting(failures: &[(String, MemberError)]) -> Error {
 fn refusal(member: &str, status: &Status) -> Error {
     if matches!(server_error(status), Some((ServerError::NoSpace, _))) {
         return Error::internal(
-            "waiting for room in etcd: its quota is used up, so it takes no writes. `etcdctl compact`, `etcdctl defrag` and \
-             `etcdctl alarm disarm` make room; --auto-compaction-retention keeps it. `gantry swarm repair --store embedded` \
-             goes on without etcd",
+            "etcd has exceeded its space quota and rejects writes: free space with `etcdctl compact`, \
+             `etcdctl defrag` and `etcdctl alarm disarm`, and set --auto-compaction-retention to prevent a \
+             recurrence; or run `gantry swarm repair --store embedded` to continue without etcd",
         );
     }
     if status.code() == Code::OutOfRange {
         return waiting(&[(member.to_owned(), MemberError::Status(status.clone()))]);
     }
-    Error::internal(format!("etcd at {member} refuses: {}", reason(status)))
+    Error::internal(format!("etcd at {member} rejected the request: {}", reason(status)))
 }
 
 /// The outcome of a transaction.
 pub struct TxnOutcome {
-    /// Whether its conditions held.
+    /// Whether the transaction's conditions held.
     pub held: bool,
-    /// The revision after it.
+    /// etcd revision after the transaction.
     pub revision: i64,
-    /// What its reads found.
+    /// Key-value pairs returned by the range operations.
     pub found: Vec<KeyValue>,
-    /// Whether a read stopped at its limit.
+    /// Whether a range result was truncated by its limit.
     pub more: bool,
 }
 
-/// Changes of keys, in the order of their revisions.
+/// A stream of key events in revision order.
 pub struct Watch {
     answers: Streaming<WatchResponse>,
     lost: CancellationToken,
@@ -364,25 +371,25 @@ pub struct Watch {
 /// Why a watch has ended.
 #[derive(Debug, thiserror::Error)]
 pub enum WatchError {
-    /// etcd no longer has the next revision.
-    #[error("the history is compacted")]
+    /// The next revision has been compacted.
+    #[error("the revision has been compacted")]
     Compacted,
-    /// etcd has cancelled the watch.
+    /// etcd canceled the watch.
     #[error("{cancel_reason}")]
     Cancelled {
-        /// As etcd has sent it.
+        /// Reason reported by etcd.
         cancel_reason: String,
     },
-    /// The call has failed.
+    /// The RPC failed.
     #[error("{}", reason(.0))]
     Status(Status),
-    /// The stream has ended, or another call has given up the connection.
-    #[error("the connection has ended")]
+    /// The stream ended, or another request marked the connection as lost.
+    #[error("connection closed")]
     Disconnected,
 }
 
 impl Watch {
-    /// The next changes, or why there will be none. Nothing is lost if this is cancelled.
+    /// Waits for the next events. Cancel safe.
     pub async fn next(&mut self) -> Result<Vec<Event>, WatchError> {
         let cause = match self.lost.run_until_cancelled(self.answers.message()).await {
             Some(Ok(Some(answer))) if !answer.canceled => return Ok(answer.events),
@@ -398,27 +405,28 @@ impl Watch {
     }
 }
 
-/// The first key after all those of a folder, whose name ends with a slash.
+/// Returns the exclusive range end for all keys under `dir`, which ends with a slash.
 pub fn end_of(dir: &str) -> String {
     format!("{}0", dir.strip_suffix('/').unwrap_or(dir))
 }
 
-/// Reads a key.
+/// Builds an operation that reads one key.
 pub fn get(key: &str) -> Op {
     range(key, "", 0, 0)
 }
 
-/// Reads the keys from one up to another, as they were at a revision. 0 is no limit, and the newest revision.
+/// Builds an operation that reads the keys in `from..to`. A `limit` of 0 is unlimited, and a `revision` of 0
+/// is the latest.
 pub fn range(from: &str, to: &str, limit: i64, revision: i64) -> Op {
     Op::RequestRange(RangeRequest { key: from.to_owned(), range_end: to.to_owned(), limit, revision })
 }
 
-/// Writes a key. It ends with its lease, unless that is 0.
+/// Builds an operation that writes a key. The key expires with `lease` unless that is 0.
 pub fn put(key: &str, value: impl Into<Vec<u8>>, lease: i64) -> Op {
     Op::RequestPut(PutRequest { key: key.to_owned(), value: value.into(), lease })
 }
 
-/// Deletes the keys from one up to another, or only the first if `to` is empty.
+/// Builds an operation that deletes the keys in `from..to`, or only `from` if `to` is empty.
 pub fn delete(from: &str, to: &str) -> Op {
     Op::RequestDeleteRange(DeleteRangeRequest { key: from.to_owned(), range_end: to.to_owned() })
 }
@@ -427,17 +435,17 @@ fn compare(key: &str, target: Target, expected: Expected) -> Compare {
     Compare { target: target.into(), key: key.to_owned(), expected: Some(expected) }
 }
 
-/// The key must not exist.
+/// Builds a condition that `key` does not exist.
 pub fn absent(key: &str) -> Compare {
     compare(key, Target::Create, Expected::CreateRevision(0))
 }
 
-/// The key must have this value.
+/// Builds a condition that `key` equals `value`.
 pub fn holds(key: &str, value: impl Into<Vec<u8>>) -> Compare {
     compare(key, Target::Value, Expected::Value(value.into()))
 }
 
-/// The key must have this lease.
+/// Builds a condition that `key` is attached to `lease`.
 pub fn leased(key: &str, lease: i64) -> Compare {
     compare(key, Target::Lease, Expected::Lease(lease))
 }

@@ -1,5 +1,5 @@
-//! A manager's own copy of the state in etcd. No manager needs it to work. It shows that an etcd has gone back in time, and
-//! a repair can start from it.
+//! A manager's on-disk copy of the state in etcd. It is not needed for normal operation, but detects an etcd
+//! rollback and serves as a starting point for a repair.
 
 use super::Shared;
 use super::replica::{Replica, Snapshot};
@@ -12,34 +12,34 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const FILE: &str = "copy";
-/// Holds the highest index. It costs nothing, so it is fresh even if the copy is not.
+/// File holding the highest index seen. It is cheap to write, so it stays current even when the copy lags.
 const HIGHEST_INDEX_FILE: &str = "seen";
-/// The shortest time between two copies.
+/// Minimum interval between copies.
 const MIN_COPY_INTERVAL: Duration = Duration::from_secs(1);
-/// Copies take one part in so many of the time, as long as etcd works.
+/// Interval between copies while etcd is healthy, as a multiple of the time that a copy takes.
 const COPY_IDLE_FACTOR: u32 = 100;
 
-/// Writes the copy. Blocks.
+/// Writes the copy to `dir`. Performs blocking I/O.
 pub fn write(dir: &Path, key: &StoreKey, replica: &Replica) -> Result<()> {
     files::replace(&dir.join(FILE), &key.seal(FILE, &replica.snapshot())?)
-        .map_err(|e| Error::from_cause("keep a copy of the state in etcd", &e))
+        .map_err(|e| Error::from_cause("save a local copy of the etcd state", &e))
 }
 
-/// The copy; an empty replica if there is none that can be read. Blocks.
+/// Reads the copy, or returns an empty replica if it is missing or unreadable. Performs blocking I/O.
 pub fn read(dir: &Path, key: &StoreKey) -> Replica {
     let Ok(sealed) = std::fs::read(dir.join(FILE)) else { return Replica::default() };
     key.unseal::<Snapshot>(FILE, &sealed).map(Replica::from).unwrap_or_else(|error| {
-        tracing::warn!(%error, "this manager's copy of the state is of no use");
+        tracing::warn!(%error, "ignoring unreadable local copy of the etcd state");
         Replica::default()
     })
 }
 
-/// The highest index that was noted; 0 if none was. Blocks.
+/// Reads the highest recorded index, or 0 if there is none. Performs blocking I/O.
 pub fn seen(dir: &Path) -> u64 {
     std::fs::read_to_string(dir.join(HIGHEST_INDEX_FILE)).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-/// Keeps the copy fresh, for the last time when the manager stops.
+/// Refreshes the copy periodically and once more at shutdown.
 pub async fn run(shared: Arc<Shared>, dir: PathBuf) {
     let (mut written, mut due) = (shared.view().replica.mark, Instant::now());
     let mut seen = shared.view().seen;
@@ -58,7 +58,9 @@ pub async fn run(shared: Arc<Shared>, dir: PathBuf) {
             let (dir, key) = (dir.clone(), shared.tree.key.clone());
             match blocking(move || write(&dir, &key, &replica)).await {
                 Ok(()) => written = mark,
-                Err(error) => tracing::debug!(%error, "trying again"),
+                Err(error) => {
+                    tracing::debug!(%error, "failed to save a local copy of the etcd state; retrying")
+                }
             }
             due = begun + begun.elapsed() * COPY_IDLE_FACTOR;
         }

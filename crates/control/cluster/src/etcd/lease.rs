@@ -1,4 +1,4 @@
-//! A manager's lease in etcd, and the notes that end with it: that it runs, that it leads, that nobody may write.
+//! A manager's etcd lease and the markers attached to it: presence, leadership and halt.
 
 use super::client::{absent, delete, leased, put};
 use super::tree::Marker;
@@ -7,7 +7,7 @@ use crate::error::Result;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Keeps the lease and the notes as they should be.
+/// Renews the lease and reconciles its markers in a loop.
 pub async fn run(shared: Arc<Shared>) {
     loop {
         let outcome = beat(&shared).await;
@@ -23,7 +23,7 @@ async fn beat(shared: &Shared) -> Result<()> {
     let (tree, life) = (&shared.tree, shared.lease_life());
     let known = shared.view().lease;
     let lease = match known {
-        // A member that is silent must leave the time to ask another.
+        // Leave enough of the TTL to fail over from an unresponsive member.
         Some(Lease { id, .. }) => tree.client.renew(id, life / 3).await?.map(|since| Lease { id, since }),
         None => Some(Lease { since: Instant::now(), id: tree.client.grant(life).await? }),
     };

@@ -1,4 +1,5 @@
-//! The one task that changes a manager's replica. It follows the log in etcd, and appends to it while the manager leads.
+//! The only task that modifies a manager's replica. It tails the log in etcd and, on the leader, appends to
+//! it.
 
 use super::client::{Watch, WatchError};
 use super::proto::Event;
@@ -13,18 +14,18 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-/// Proposals in one record.
+/// Maximum number of proposals per record.
 const MAX_BATCH_SIZE: usize = 1024;
-/// Pause before etcd is read anew.
+/// Delay before reloading from etcd.
 const RELOAD_DELAY: Duration = Duration::from_millis(50);
-/// The same after a failure, and between attempts to write to an etcd that has refused.
+/// Delay before retrying a failed reload or a rejected write.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// An entry that waits for its place in the log.
+/// An entry waiting to be appended to the log.
 pub struct Proposal {
-    /// The entry.
+    /// The entry to append.
     pub entry: Entry,
-    /// Gets its index.
+    /// Channel for the entry's index or the error.
     pub answer: oneshot::Sender<Result<u64, ProposeError>>,
 }
 
@@ -35,20 +36,20 @@ enum ReloadReason {
     Watch(#[from] WatchError),
     #[error(transparent)]
     Store(#[from] Error),
-    #[error("another manager has written, or leads")]
+    #[error("another manager wrote to the log or became leader")]
     Superseded,
 }
 
 struct Log {
     shared: Arc<Shared>,
     proposals: mpsc::UnboundedReceiver<Proposal>,
-    /// The size of the records that this task has seen since the last snapshot.
+    /// Bytes of records seen since the last snapshot.
     unsaved: usize,
     /// The snapshot that is being written.
     saving: JoinSet<()>,
 }
 
-/// Follows and appends, for ever.
+/// Tails the log and appends proposals until canceled.
 pub async fn run(shared: Arc<Shared>, proposals: mpsc::UnboundedReceiver<Proposal>) {
     let mut log = Log { shared, proposals, unsaved: 0, saving: JoinSet::new() };
     loop {
@@ -56,7 +57,7 @@ pub async fn run(shared: Arc<Shared>, proposals: mpsc::UnboundedReceiver<Proposa
             Ok(watch) => {
                 log.shared.report(ProblemKind::Reading, None);
                 let reason = log.follow(watch).await;
-                tracing::debug!(%reason, "reading etcd anew");
+                tracing::debug!(%reason, "reloading the state from etcd");
                 RELOAD_DELAY
             }
             Err(error) => {
@@ -69,7 +70,8 @@ pub async fn run(shared: Arc<Shared>, proposals: mpsc::UnboundedReceiver<Proposa
 }
 
 impl Log {
-    /// Brings the replica to the present revision, so that it does not matter how much history etcd has kept.
+    /// Syncs the replica to the current revision and starts a watch there, so etcd compaction cannot cause
+    /// gaps.
     async fn read_anew(&mut self) -> Result<Watch> {
         let shared = &self.shared;
         let read = async {
@@ -82,7 +84,7 @@ impl Log {
                 return error;
             }
             shared.change(|view| view.is_sound = false);
-            Error { message: format!("{error}. This manager waits for `gantry swarm repair`, or for `gantry swarm store move` if another one leads"), ..error }
+            Error { message: format!("{error}; run `gantry swarm repair`, or `gantry swarm store move` if another manager is the leader"), ..error }
         })?;
         shared.publish(replica);
         shared.change(|view| {
@@ -97,19 +99,20 @@ impl Log {
         let (tree, own) = (&self.shared.tree, self.shared.view().replica.clone());
         let (known, there) = (own.mark.index.max(self.shared.view().seen), overview.head.index);
         if there < known {
-            // The lease's task decides by these notes whether it has to halt the others.
+            // The lease task uses these markers to decide whether to halt the other managers.
             self.shared.change(|view| {
                 (view.knows_more, view.markers) = (true, overview.markers.iter().cloned().collect())
             });
             return Err(Error::precondition(format!(
-                "etcd has lost the last {} changes that this manager has seen, as after a restore from a backup",
+                "etcd has lost {} of the changes seen by this manager; it may have been restored from a \
+                 backup",
                 known - there
             )));
         }
         if own.mark.index > 0 {
             match tree.catch_up(own, overview).await {
                 Err(error) if error.kind != ErrorKind::Unavailable => {
-                    tracing::debug!(%error, "reading the snapshot")
+                    tracing::debug!(%error, "failed to catch up from the log; loading the snapshot")
                 }
                 done => return done,
             }
@@ -117,7 +120,7 @@ impl Log {
         tree.load_at(overview).await
     }
 
-    /// Returns why the replica may differ from etcd now.
+    /// Processes watch events and proposals until the replica needs a reload, and returns the reason.
     async fn follow(&mut self, mut watch: Watch) -> ReloadReason {
         let mut group = Vec::new();
         loop {
@@ -128,7 +131,7 @@ impl Log {
                     Err(error) => Err(ReloadReason::Watch(error)),
                 },
                 1.. = self.proposals.recv_many(&mut group, MAX_BATCH_SIZE) => self.append(std::mem::take(&mut group)).await,
-                // Otherwise the trouble would be shown until the next write.
+                // Probe with a no-op write, or the error would persist until the next real write.
                 () = tokio::time::sleep(RETRY_DELAY), if is_refused => {
                     let entry = Entry::Members(self.shared.view().replica.members.clone());
                     let (answer, _waiting) = oneshot::channel();
@@ -155,7 +158,7 @@ impl Log {
                     shared.publish(replica);
                 }
                 Some(LiveKey::Marker(Marker::Saved)) if is_gone => {
-                    return Err(Error::internal("the keys are deleted"));
+                    return Err(Error::internal("the swarm's keys were deleted from etcd"));
                 }
                 Some(LiveKey::Marker(note)) => {
                     if note == Marker::Saved {
@@ -172,7 +175,7 @@ impl Log {
         Ok(())
     }
 
-    /// Writes all waiting proposals in one transaction. Dropping one answers it with "no leader".
+    /// Writes the proposals in one transaction. A dropped proposal fails with "no leader".
     async fn append(&mut self, mut group: Vec<Proposal>) -> Result<(), ReloadReason> {
         let shared = Arc::clone(&self.shared);
         let Some(lease) = shared.leading_lease() else {
@@ -213,8 +216,8 @@ impl Log {
         Ok(())
     }
 
-    /// Begins a snapshot when the log is long. A large state waits for as many bytes as it has, so that snapshots are never
-    /// most of what is written.
+    /// Starts a snapshot once the log is long enough. The log must also be larger than the previous snapshot,
+    /// so that snapshots never dominate the write volume.
     fn save_if_due(&mut self) {
         while self.saving.try_join_next().is_some() {}
         let (view, timing) = (self.shared.view(), &self.shared.timing);
@@ -227,7 +230,7 @@ impl Log {
                 (self.shared.tree.clone(), view.replica.clone(), note.value.clone());
             self.saving.spawn(async move {
                 if let Err(error) = tree.save(&replica, before).await {
-                    tracing::warn!(%error, "the log in etcd is not made smaller");
+                    tracing::warn!(%error, "failed to compact the log in etcd");
                 }
             });
         }

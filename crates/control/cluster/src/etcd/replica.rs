@@ -1,4 +1,4 @@
-//! What the log in etcd consists of, and what a manager makes of it. No I/O.
+//! The etcd log format and the replica built from it. Performs no I/O.
 
 use crate::backend::{Command, Members, Seed};
 use crate::error::{Error, Result};
@@ -7,12 +7,12 @@ use gantry_planner::change::RejectedBatch;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A place in the log. The stamp tells apart two logs that have grown from the same backup of etcd.
+/// A position in the log. The stamp distinguishes logs that diverged from the same etcd backup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPosition {
     /// Index of the last entry.
     pub index: u64,
-    /// Drawn for each record.
+    /// Random value generated for each record.
     pub stamp: u64,
 }
 
@@ -20,35 +20,35 @@ pub struct LogPosition {
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Entry {
-    /// Changes of the state.
+    /// A batch of state changes.
     Batch(Command),
-    /// The managers from now on.
+    /// The new set of managers.
     Members(Members),
 }
 
 /// The entries of one transaction.
 #[derive(Serialize, Deserialize)]
 pub struct Record {
-    /// The end of the record before it.
+    /// End position of the previous record.
     pub after: LogPosition,
-    /// Its own stamp.
+    /// Random stamp that identifies this record.
     pub stamp: u64,
-    /// Its entries. None of them was refused.
+    /// Accepted entries. Rejected ones are never logged.
     pub entries: Vec<Entry>,
 }
 
-/// The log up to a mark, applied. Clones are cheap.
+/// The result of applying the log up to a position. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Replica {
-    /// How far it goes.
+    /// Last applied position.
     pub mark: LogPosition,
-    /// The managers.
+    /// Store members at that position.
     pub members: Members,
-    /// The state.
+    /// Cluster state at that position.
     pub state: Arc<State>,
 }
 
-/// A replica as it is saved.
+/// Serialized form of a replica.
 #[derive(Serialize, Deserialize)]
 pub struct Snapshot(LogPosition, Members, State);
 
@@ -59,13 +59,13 @@ impl From<Snapshot> for Replica {
 }
 
 impl Replica {
-    /// The beginning of a generation.
+    /// Creates a generation's initial replica.
     pub fn first(seed: &Seed) -> Self {
         let mark = LogPosition { index: seed.state.index(), stamp: 0 };
         Snapshot(mark, seed.members.clone(), seed.state.clone()).into()
     }
 
-    /// The form in which it is saved.
+    /// Returns the replica in serializable form.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot(self.mark, self.members.clone(), State::clone(&self.state))
     }
@@ -81,14 +81,14 @@ impl Replica {
         Ok(index)
     }
 
-    /// Applies a record that a leader has written. After an error the replica is of no use.
+    /// Applies a record written by a leader. The replica must be discarded after an error.
     pub fn follow(&mut self, record: &Record) -> Result<()> {
         let place = self.mark.index;
         let strange = |reason: String| {
-            Error::internal(format!("follow the log in etcd after change {place}: {reason}"))
+            Error::internal(format!("failed to apply the etcd log after index {place}: {reason}"))
         };
         if record.after != self.mark {
-            return Err(strange("the next record belongs to another history".into()));
+            return Err(strange("the next record belongs to a diverged history".into()));
         }
         for entry in &record.entries {
             self.apply(entry).map_err(|refused| strange(refused.reason.to_string()))?;

@@ -1,15 +1,16 @@
-//! The keys of one generation in etcd.
+//! The etcd key layout of one generation.
 //!
 //! ```text
-//! PREFIX/NAME/                     NAME is that of the store key, so clusters can share a prefix
-//!   heads/GENERATION               the mark of the newest record
-//!   GENERATION/snapshot            a replica, sealed
-//!   GENERATION/parts/INDEX/…       the pieces of a snapshot or a record that is too large for one request
-//!   GENERATION/live/log/INDEX      the records after the snapshot, sealed, each under the index of its last entry
-//!   GENERATION/live/notes/…        small keys that all managers follow ([`Marker`])
+//! PREFIX/NAME/                     NAME is the store key fingerprint, so clusters can share a prefix
+//!   heads/GENERATION               log position of the latest record
+//!   GENERATION/snapshot            encrypted replica
+//!   GENERATION/parts/INDEX/…       chunks of a snapshot or record too large for one request
+//!   GENERATION/live/log/INDEX      encrypted records since the snapshot, keyed by last entry index
+//!   GENERATION/live/notes/…        markers watched by all managers (`Marker`)
 //! ```
 //!
-//! A key for each object would not do: a transaction has at most 128 operations, and one plan may place ten thousand tasks.
+//! One key per object would not work: a transaction is limited to 128 operations, and one plan can place
+//! 10,000 tasks.
 
 use super::Access;
 use super::client::{Client, TxnOutcome, absent, delete, end_of, get, holds, leased, put, range};
@@ -23,66 +24,66 @@ use gantry_model::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The largest value. etcd takes requests of 1.5 MiB unless it is told otherwise.
+/// Maximum value size. etcd's default request limit is 1.5 MiB.
 const MAX_VALUE_BYTES: usize = 512 << 10;
-/// Values in one answer.
+/// Maximum number of values per range response.
 const PAGE_SIZE: i64 = 64;
-/// The first byte of a value that only names its parts. Sealed data begins with another.
+/// First byte of a value that points to chunks. Sealed data starts with a different byte.
 const CHUNKED_TAG: u8 = b'@';
 const SNAPSHOT: &str = "snapshot";
 const LIVE: &str = "live/";
 const LOG: &str = "live/log/";
 const MARKERS: &str = "live/notes/";
 
-/// The small keys. All but the last two end with the lease of their writer.
+/// Small coordination keys. All except `Saved` and `Successor` expire with their writer's lease.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Marker {
-    /// The id of the manager that leads.
+    /// Holds the leader's ID.
     Leader,
-    /// The id of a manager that knows more than etcd. Nobody writes while it exists.
+    /// Holds the ID of a manager whose state is ahead of etcd. Blocks all writes while it exists.
     Halt,
-    /// This manager runs.
+    /// Indicates that the given manager is running.
     Present(NodeId),
-    /// [`Saved`] as JSON.
+    /// Holds the [`SnapshotInfo`] as JSON.
     Saved,
-    /// The generation that a repair or a restore has put in the place of this one. Nobody writes any more.
+    /// Holds the generation that superseded this one in a repair or restore. Blocks all further writes.
     Successor,
 }
 
-/// What the snapshot covers.
+/// Metadata of the current snapshot.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct SnapshotInfo {
-    /// Index of its last entry.
+    /// Index of the last entry in the snapshot.
     pub index: u64,
-    /// Its size in bytes.
+    /// Snapshot size in bytes.
     pub size: usize,
 }
 
-/// What a key below `live/` is.
+/// A parsed key under `live/`.
 pub enum LiveKey {
     /// The record that ends with this index.
     Record(u64),
-    /// A small key.
+    /// A coordination marker.
     Marker(Marker),
 }
 
-/// The small keys of a generation at one revision.
+/// A generation's log head and markers at one revision.
 pub struct Overview {
-    /// The revision.
+    /// etcd revision of the read.
     pub revision: i64,
     /// The end of the log.
     pub head: LogPosition,
-    /// The notes.
+    /// All markers and their etcd entries.
     pub markers: Vec<(Marker, KeyValue)>,
 }
 
 impl Overview {
-    /// Whether a repair or a restore has replaced the generation.
+    /// Returns whether a repair or restore has superseded this generation.
     pub fn is_superseded(&self) -> bool {
         self.markers.iter().any(|(note, _)| *note == Marker::Successor)
     }
 
-    /// A manager that runs, if there is one.
+    /// Returns the ID of any running manager.
     pub fn present(&self) -> Option<&NodeId> {
         self.markers.iter().find_map(|(note, _)| if let Marker::Present(id) = note { Some(id) } else { None })
     }
@@ -91,12 +92,12 @@ impl Overview {
 /// One generation in etcd. Clones share the connection.
 #[derive(Clone)]
 pub struct Tree {
-    /// The client.
+    /// The etcd client.
     pub client: Client,
-    /// Seals the values.
+    /// Key that encrypts the stored values.
     pub key: StoreKey,
     generation: u64,
-    /// `PREFIX/NAME/`
+    /// The cluster's key prefix, `PREFIX/NAME/`.
     cluster: String,
 }
 
@@ -113,20 +114,20 @@ fn mark_of(head: &KeyValue) -> Option<LogPosition> {
     Some(LogPosition { index: index.parse().ok()?, stamp: stamp.parse().ok()? })
 }
 
-/// A random number.
+/// Generates a random record stamp.
 pub fn stamp() -> Result<u64> {
-    random().map(u64::from_le_bytes).map_err(|e| Error::from_cause("stamp a record", &e))
+    random().map(u64::from_le_bytes).map_err(|e| Error::from_cause("generate a record stamp", &e))
 }
 
 impl Tree {
-    /// The keys of a generation. Nothing is asked yet.
+    /// Creates a handle to a generation without contacting etcd.
     pub fn new(access: &Access, generation: u64) -> Result<Self> {
         let client = Client::new(&access.spec)?;
         let cluster = format!("{}/{}/", client.prefix(), access.key.name());
         Ok(Self { client, key: access.key.clone(), generation, cluster })
     }
 
-    /// The newest generation that ever had a leader. A move that was interrupted leaves one that had none.
+    /// Finds the latest generation that ever had a leader, which skips those left by interrupted moves.
     pub async fn newest(access: &Access) -> Result<Option<Self>> {
         let tree = Self::new(access, 0)?;
         let heads = format!("{}heads/", tree.cluster);
@@ -139,7 +140,7 @@ impl Tree {
         Ok(newest.map(|generation| Self { generation, ..tree }))
     }
 
-    /// The whole key for a name in this generation.
+    /// Returns the full key for `name` in this generation.
     pub fn path(&self, name: &str) -> String {
         format!("{}{}/{name}", self.cluster, self.generation)
     }
@@ -148,12 +149,12 @@ impl Tree {
         format!("{}heads/{}", self.cluster, self.generation)
     }
 
-    /// The folder that managers watch.
+    /// Returns the key prefix that managers watch.
     pub fn live(&self) -> String {
         self.path(LIVE)
     }
 
-    /// The key of a note.
+    /// Returns a marker's key.
     pub fn marker(&self, note: &Marker) -> String {
         self.path(&match note {
             Marker::Leader => format!("{MARKERS}leader"),
@@ -164,7 +165,7 @@ impl Tree {
         })
     }
 
-    /// What a key is; `None` for those of newer releases.
+    /// Parses a key. Returns `None` for unknown keys, such as those written by newer releases.
     pub fn classify(&self, key: &str) -> Option<LiveKey> {
         let name = key.strip_prefix(&self.path(""))?;
         if let Some(index) = name.strip_prefix(LOG) {
@@ -179,28 +180,28 @@ impl Tree {
         }))
     }
 
-    /// The name under which a value is sealed.
+    /// Returns the name under which a value is sealed.
     fn sealed_as(&self, name: &str) -> String {
         format!("{}/{name}", self.generation)
     }
 
-    /// Checks that we may write, with a key that ends by itself.
+    /// Verifies write access using a short-lived leased key.
     pub async fn check(&self) -> Result<()> {
         let lease = self.client.grant(Duration::from_secs(5)).await?;
         self.client.run(vec![put(&format!("{}checks/{lease}", self.cluster), "", lease)]).await?;
         self.client.revoke(lease).await
     }
 
-    /// Writes the beginning of the generation.
+    /// Writes the generation's initial snapshot and head.
     pub async fn initialize(&self, seed: &Seed) -> Result<()> {
         let replica = Replica::first(seed);
         let mut ops = self.stage_snapshot(&replica).await?;
         ops.push(put(&self.head(), text_of(replica.mark), 0));
-        // If the head exists, an earlier attempt of this call has written it.
+        // If the head exists, an earlier attempt of this request already succeeded.
         self.client.txn(vec![absent(&self.head())], ops, Vec::new()).await.map(drop)
     }
 
-    /// Ends all writes to the generation, whoever leads it. One that is deleted gets no key.
+    /// Fences the generation against writes from any leader. Does nothing if it has been deleted.
     pub async fn supersede(&self, by: u64) -> Result<()> {
         let note = put(&self.marker(&Marker::Successor), by.to_string(), 0);
         self.client.txn(vec![absent(&self.head())], Vec::new(), vec![note]).await.map(drop)
@@ -212,14 +213,14 @@ impl Tree {
         self.client.run(vec![delete(&self.head(), ""), delete(&all, &end_of(&all))]).await.map(drop)
     }
 
-    /// Reads the head and the notes.
+    /// Reads the log head and the markers.
     pub async fn overview(&self) -> Result<Overview> {
         let notes = self.path(MARKERS);
         let TxnOutcome { revision, found, .. } =
             self.client.run(vec![get(&self.head()), range(&notes, &end_of(&notes), 0, 0)]).await?;
         let head =
             found.first().filter(|first| first.key == self.head()).and_then(mark_of).ok_or_else(|| {
-                Error::precondition(format!("etcd has lost the swarm: there is no key {}", self.head()))
+                Error::precondition(format!("etcd has lost the swarm state: key {} not found", self.head()))
             })?;
         let note = |found: KeyValue| match self.classify(&found.key)? {
             LiveKey::Marker(note) => Some((note, found)),
@@ -243,7 +244,7 @@ impl Tree {
         self.catch_up(snapshot.into(), overview).await
     }
 
-    /// Applies the records that follow a replica, up to a revision.
+    /// Applies the records that `replica` is missing, up to the head in `overview`.
     pub async fn catch_up(&self, mut replica: Replica, overview: &Overview) -> Result<Replica> {
         let end = end_of(&self.path(LOG));
         while replica.mark != overview.head {
@@ -261,16 +262,20 @@ impl Tree {
     }
 
     fn missing(&self, name: &str) -> Error {
-        Error::internal(format!("read the swarm's state from etcd: there is no key {}", self.path(name)))
+        Error::internal(format!(
+            "failed to read the swarm state from etcd: key {} not found",
+            self.path(name)
+        ))
     }
 
-    /// The record of a key. Its parts are read at a revision, or at the newest for 0.
+    /// Decodes the record in `found`, reading any chunks at `revision` (0 for the latest).
     pub async fn record(&self, found: KeyValue, revision: i64) -> Result<Record> {
         let name = found.key.strip_prefix(&self.path("")).unwrap_or_default();
         self.key.unseal(&self.sealed_as(name), &self.whole(found.value, revision).await?)
     }
 
-    /// Appends a record if the log still ends before it, and this lease leads. Returns its size if it is in the log.
+    /// Appends a record if the log head is unchanged and `lease` still owns the leader key. Returns its size
+    /// in bytes, or `None` if it was not appended.
     pub async fn append(&self, record: &Record, end: LogPosition, lease: i64) -> Result<Option<usize>> {
         let name = format!("{LOG}{}", number(end.index));
         let sealed = self.key.seal(&self.sealed_as(&name), record)?;
@@ -286,31 +291,34 @@ impl Tree {
             put(&head, text_of(end), 0),
         ];
         let answer = self.client.txn(when, then, vec![get(&head)]).await?;
-        // An earlier attempt may have arrived, although its answer did not.
+        // An earlier attempt may have succeeded even though its response was lost.
         Ok((answer.held || answer.found.first().and_then(mark_of) == Some(end)).then_some(size))
     }
 
-    /// Replaces the snapshot that the note `before` describes, and deletes what the new one covers.
+    /// Writes a snapshot and deletes the records that it covers, provided the `Saved` marker still equals
+    /// `before`.
     pub async fn save(&self, replica: &Replica, before: Vec<u8>) -> Result<()> {
         let index = replica.mark.index;
         let mut ops = self.stage_snapshot(replica).await?;
         ops.push(delete(&self.path(LOG), &self.path(&format!("{LOG}{}", number(index + 1)))));
-        // This includes the parts that a dead leader has left.
+        // This also removes chunks orphaned by a failed leader.
         ops.push(delete(&self.path("parts/"), &self.path(&format!("parts/{}", number(index)))));
         self.client.txn(vec![holds(&self.marker(&Marker::Saved), before)], ops, Vec::new()).await.map(drop)
     }
 
-    /// Writes the parts of a snapshot. Returns the operations that make it count.
+    /// Uploads a snapshot's chunks and returns the operations that commit it.
     async fn stage_snapshot(&self, replica: &Replica) -> Result<Vec<super::proto::request_op::Request>> {
         let (key, name, snapshot) = (self.key.clone(), self.sealed_as(SNAPSHOT), replica.snapshot());
         let sealed = blocking(move || key.seal(&name, &snapshot)).await?;
         let saved = SnapshotInfo { index: replica.mark.index, size: sealed.len() };
-        let note = serde_json::to_vec(&saved).map_err(|e| Error::from_cause("describe a snapshot", &e))?;
+        let note =
+            serde_json::to_vec(&saved).map_err(|e| Error::from_cause("encode the snapshot metadata", &e))?;
         let value = self.stage(sealed, saved.index).await?;
         Ok(vec![put(&self.path(SNAPSHOT), value, 0), put(&self.marker(&Marker::Saved), note, 0)])
     }
 
-    /// The value for sealed data: the data itself, or the name of its parts, which are written now.
+    /// Returns the etcd value for `sealed`. Oversized data is uploaded in chunks, and the value points to
+    /// them.
     async fn stage(&self, sealed: Vec<u8>, index: u64) -> Result<Vec<u8>> {
         if sealed.len() <= MAX_VALUE_BYTES {
             return Ok(sealed);
@@ -319,7 +327,8 @@ impl Tree {
         let all = self.path(&dir);
         for (place, part) in sealed.chunks(MAX_VALUE_BYTES).enumerate() {
             if let Err(error) = self.client.run(vec![put(&format!("{all}{place:08}"), part, 0)]).await {
-                // An etcd that is full still deletes. Otherwise the next snapshot does it.
+                // etcd accepts deletes even when full. If this cleanup does not happen, the next snapshot
+                // removes the chunks.
                 if error.kind != ErrorKind::Unavailable {
                     drop(self.client.run(vec![delete(&all, &end_of(&all))]).await);
                 }
@@ -329,7 +338,7 @@ impl Tree {
         Ok([&[CHUNKED_TAG], dir.as_bytes()].concat())
     }
 
-    /// The sealed data of a value. The seal shows whether a part is missing.
+    /// Reassembles the sealed data for a value. Missing chunks are detected during decryption.
     async fn whole(&self, value: Vec<u8>, revision: i64) -> Result<Vec<u8>> {
         let Some((&CHUNKED_TAG, dir)) = value.split_first() else { return Ok(value) };
         let mut from = self.path(&String::from_utf8_lossy(dir));

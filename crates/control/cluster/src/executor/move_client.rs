@@ -1,4 +1,4 @@
-//! What an executor needs from the cluster to move a volume.
+//! Cluster operations that an executor needs for volume moves.
 
 use super::ImageSource;
 use crate::error::{Error, Result};
@@ -12,10 +12,10 @@ use gantry_model::volume_move::MoveReport;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// How long the leader may take to store a report.
+/// Timeout for the leader to commit a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Reaches the leader and other nodes for as long as one agent runs. Cloning is cheap.
+/// Client for the leader and other nodes, valid for the lifetime of one agent. Cheap to clone.
 #[derive(Clone)]
 pub struct MoveClient {
     streams: StreamDialer,
@@ -28,20 +28,21 @@ impl MoveClient {
         Self { streams: StreamDialer::new(credentials, calls.clone()), calls, stop }
     }
 
-    /// Opens a stream to a service on another node, which listens at `addr` unless that is empty.
+    /// Opens a stream to `service` on node `peer`. `addr` is the peer's listen address, or empty if it has
+    /// none.
     ///
     /// # Errors
     ///
-    /// Fails if neither this node nor a manager reaches the node.
+    /// Fails if the peer is unreachable both directly and through a manager.
     pub async fn open_stream(&self, peer: &NodeId, addr: &str, service: &str) -> Result<NodeStream> {
         self.streams.open(peer, addr, service).await
     }
 
-    /// Sends a report to the leader. It is safe to repeat one.
+    /// Sends a move report to the leader. Idempotent.
     ///
     /// # Errors
     ///
-    /// Fails if the leader has not confirmed it.
+    /// Fails if the leader does not acknowledge the report.
     pub async fn report(&self, report: &MoveReport) -> Result<()> {
         let data =
             serde_json::to_vec(report).map_err(|error| Error::from_cause("encode a report", &error))?;
@@ -52,12 +53,12 @@ impl MoveClient {
         tokio::time::timeout(REPORT_TIMEOUT, sent).await.map_err(|_| Error::no_leader())?.map(drop)
     }
 
-    /// Returns the source of images that no registry has.
+    /// Returns a client for fetching images that are not in any registry.
     pub fn images(&self) -> ImageSource {
         ImageSource::new(self.calls.clone())
     }
 
-    /// Returns a new token that is cancelled when the agent stops.
+    /// Returns a new token that is canceled when the agent stops.
     pub fn child_token(&self) -> CancellationToken {
         self.stop.child_token()
     }

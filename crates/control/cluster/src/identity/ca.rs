@@ -16,10 +16,10 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 /// Lifetime of the CA, the same as SwarmKit's.
 const CA_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 
-/// The authority with its key. It is stored in the replicated state.
+/// The CA certificate and private key, which are kept in the replicated state.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authority {
-    /// The certificate, as PEM.
+    /// Root certificate in PEM format.
     pub root_pem: String,
     key_pem: String,
 }
@@ -35,9 +35,13 @@ fn failed(operation: &'static str) -> impl Fn(rcgen::Error) -> IdentityError {
 }
 
 impl Authority {
-    /// Makes a new authority.
+    /// Generates a self-signed CA.
+    ///
+    /// # Errors
+    ///
+    /// Fails if key generation, serial number generation or signing fails.
     pub fn generate(now: SystemTime) -> Result<Self, IdentityError> {
-        let key = KeyPair::generate().map_err(failed("make the key of the certificate authority"))?;
+        let key = KeyPair::generate().map_err(failed("failed to generate the CA key"))?;
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, "swarm-ca");
@@ -46,26 +50,34 @@ impl Authority {
         params.not_before = rcgen::date_time_ymd(1970, 1, 1) + since_epoch(now - BACKDATE);
         params.not_after = rcgen::date_time_ymd(1970, 1, 1) + since_epoch(now + CA_LIFETIME);
         params.serial_number = Some(serial()?);
-        let certificate = params.self_signed(&key).map_err(failed("sign the certificate authority"))?;
+        let certificate = params.self_signed(&key).map_err(failed("failed to sign the CA certificate"))?;
         Ok(Self { root_pem: certificate.pem(), key_pem: key.serialize_pem() })
     }
 
-    /// The authority with the parts that the store holds.
+    /// Reconstructs the CA from its stored certificate and key.
     pub fn from_parts(root_pem: String, key_pem: String) -> Self {
         Self { root_pem, key_pem }
     }
 
-    /// The key, for the store.
+    /// Returns the private key in PEM format, for storage.
     pub fn key_pem(&self) -> &str {
         &self.key_pem
     }
 
-    /// The certificate's DER.
+    /// Returns the root certificate in DER format.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `root_pem` contains no valid PEM certificate.
     pub fn root_der(&self) -> Result<CertificateDer<'static>, IdentityError> {
         der_of(&self.root_pem)
     }
 
-    /// Signs a node's request. Only the public key is taken from the request; we choose everything else.
+    /// Issues a node certificate. Only the public key is taken from the CSR; the CA sets all other fields.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the CSR, CA key or CA certificate is invalid, or if signing fails.
     pub fn sign(
         &self,
         csr_pem: &str,
@@ -76,11 +88,10 @@ impl Authority {
         life: Duration,
     ) -> Result<String, IdentityError> {
         let request = CertificateSigningRequestParams::from_pem(csr_pem)
-            .map_err(failed("read the certificate request"))?;
-        let key =
-            KeyPair::from_pem(&self.key_pem).map_err(failed("read the key of the certificate authority"))?;
+            .map_err(failed("failed to parse the certificate request"))?;
+        let key = KeyPair::from_pem(&self.key_pem).map_err(failed("failed to parse the CA key"))?;
         let issuer = Issuer::from_ca_cert_pem(&self.root_pem, key)
-            .map_err(failed("read the certificate authority"))?;
+            .map_err(failed("failed to parse the CA certificate"))?;
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::OrganizationName, cluster.as_str());
@@ -90,7 +101,7 @@ impl Authority {
             .into_iter()
             .map(|name| name.try_into().map(SanType::DnsName))
             .collect::<Result<_, _>>()
-            .map_err(failed("name the node in its certificate"))?;
+            .map_err(failed("failed to set the certificate's subject alternative names"))?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
@@ -98,18 +109,27 @@ impl Authority {
         params.not_before = rcgen::date_time_ymd(1970, 1, 1) + since_epoch(now - BACKDATE);
         params.not_after = rcgen::date_time_ymd(1970, 1, 1) + since_epoch(now + life);
         params.serial_number = Some(serial()?);
-        let certificate =
-            params.signed_by(&request.public_key, &issuer).map_err(failed("sign the certificate"))?;
+        let certificate = params
+            .signed_by(&request.public_key, &issuer)
+            .map_err(failed("failed to sign the certificate"))?;
         Ok(certificate.pem())
     }
 
-    /// The public data that the API shows.
+    /// Returns the public CA information shown by the API.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the root certificate cannot be parsed.
     pub fn tls_info(&self) -> Result<TlsInfo, IdentityError> {
         tls_info(&self.root_pem)
     }
 }
 
-/// The public data of a CA certificate.
+/// Extracts the trust root, issuer subject and public key from a CA certificate.
+///
+/// # Errors
+///
+/// Fails if `root_pem` is not a valid PEM certificate.
 pub fn tls_info(root_pem: &str) -> Result<TlsInfo, IdentityError> {
     use base64::Engine;
     let base64 = base64::engine::general_purpose::STANDARD;
@@ -123,28 +143,36 @@ pub fn tls_info(root_pem: &str) -> Result<TlsInfo, IdentityError> {
     })
 }
 
-/// Generates a key, and a certificate request for it.
+/// Generates a private key and a CSR for it, both in PEM format.
+///
+/// # Errors
+///
+/// Fails if the key cannot be generated or the CSR cannot be encoded.
 pub fn request() -> Result<(String, String), IdentityError> {
-    let key = KeyPair::generate().map_err(failed("make the key of the node"))?;
+    let key = KeyPair::generate().map_err(failed("failed to generate the node key"))?;
     let csr = CertificateParams::default()
         .serialize_request(&key)
-        .map_err(failed("make the certificate request"))?;
-    Ok((key.serialize_pem(), csr.pem().map_err(failed("print the certificate request"))?))
+        .map_err(failed("failed to create the certificate request"))?;
+    Ok((key.serialize_pem(), csr.pem().map_err(failed("failed to encode the certificate request"))?))
 }
 
-/// The first certificate of a PEM text.
+/// Decodes the first certificate in `pem`.
+///
+/// # Errors
+///
+/// Fails if `pem` contains no well-formed certificate block.
 pub fn der_of(pem: &str) -> Result<CertificateDer<'static>, IdentityError> {
     CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|e| IdentityError::Unreadable(e.to_string()))
 }
 
-/// Positive, 127 bits: RFC 5280, 4.1.2.2.
+/// Generates a positive 127-bit serial number (RFC 5280, section 4.1.2.2).
 fn serial() -> Result<SerialNumber, IdentityError> {
     let mut bytes = random::<16>()?;
     bytes[0] = bytes[0] & 0x7f | 0x40;
     Ok(SerialNumber::from_slice(&bytes))
 }
 
-/// rcgen uses the types of another crate. The seconds since the epoch are the same for both.
+/// Returns the time since the Unix epoch, for conversion to rcgen's date type.
 fn since_epoch(instant: SystemTime) -> Duration {
     instant.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }

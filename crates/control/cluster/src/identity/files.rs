@@ -1,5 +1,7 @@
-//! The node's identity on disk: the CA certificate, and one file with key and certificate, so that a renewal
-//! is a single rename. The key is sealed under the data key of the [`Keystore`].
+//! On-disk storage of the node identity.
+//!
+//! The CA certificate has its own file. The node key and certificate share another, so a renewal is one
+//! atomic rename. The key is encrypted with the [`Keystore`]'s data key.
 
 use super::keystore::{Keystore, KeystoreError};
 use super::{IdentityError, Subject, ca};
@@ -11,7 +13,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The name under which the vault seals the key.
+/// Keystore label for sealing the private key.
 const KEY_SEAL_LABEL: &str = "the node's private key";
 const KEY_BEGIN: &str = "-----BEGIN GANTRY SEALED KEY-----";
 const KEY_END: &str = "-----END GANTRY SEALED KEY-----";
@@ -19,7 +21,7 @@ const KEY_END: &str = "-----END GANTRY SEALED KEY-----";
 /// Key, certificate and CA of this node.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NodeIdentity {
-    /// The holder of the certificate.
+    /// Identity stated in the certificate.
     pub subject: Subject,
     /// The CA's certificate, as PEM.
     pub root_pem: String,
@@ -36,37 +38,50 @@ impl std::fmt::Debug for NodeIdentity {
 }
 
 impl NodeIdentity {
-    /// An identity with these parts. The certificate must be readable.
+    /// Creates an identity from its PEM-encoded parts.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `certificate_pem` is not a valid node certificate.
     pub fn new(root_pem: String, certificate_pem: String, key_pem: String) -> Result<Self, IdentityError> {
         let subject = Subject::of_der(&ca::der_of(&certificate_pem)?)?;
         Ok(Self { subject, root_pem, certificate_pem, key_pem })
     }
 
-    /// Reads the identity, if there is one.
+    /// Loads the identity from `dir`, or returns `None` if there is none.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the files are unreadable or malformed, or the key cannot be decrypted.
     pub fn load(dir: &Path, keystore: &Keystore) -> Result<Option<Self>, KeystoreError> {
         let (root, node) = (root_path(dir), node_path(dir));
         if !node.exists() || !root.exists() {
             return Ok(None);
         }
         let (root_pem, pair) = (read(&root)?, read(&node)?);
-        let split = pair
-            .find("-----BEGIN CERTIFICATE-----")
-            .ok_or_else(|| IdentityError::Unreadable(format!("{} holds no certificate", node.display())))?;
+        let split = pair.find("-----BEGIN CERTIFICATE-----").ok_or_else(|| {
+            IdentityError::Unreadable(format!("{} contains no certificate", node.display()))
+        })?;
         let (key, certificate) = pair.split_at(split);
         let unreadable = |reason: &str| IdentityError::Unreadable(format!("{}: {reason}", node.display()));
         let key = match key.trim().strip_prefix(KEY_BEGIN).and_then(|text| text.strip_suffix(KEY_END)) {
             // This file was written before keys were sealed.
             None => key.to_owned(),
             Some(text) => {
-                let sealed = STANDARD.decode(text.trim()).map_err(|_| unreadable("the key is no base64"))?;
+                let sealed =
+                    STANDARD.decode(text.trim()).map_err(|_| unreadable("the key is not valid base64"))?;
                 String::from_utf8(keystore.unseal(KEY_SEAL_LABEL, sealed)?)
-                    .map_err(|_| unreadable("the key is no text"))?
+                    .map_err(|_| unreadable("the key is not valid UTF-8"))?
             }
         };
         Ok(Some(Self::new(root_pem, certificate.to_owned(), key)?))
     }
 
-    /// Writes the identity. After a crash either the old or the new one exists.
+    /// Saves the identity to `dir`. A crash leaves either the old or the new identity.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the key cannot be encrypted or the files cannot be written.
     pub fn save(&self, dir: &Path, keystore: &Keystore) -> Result<(), KeystoreError> {
         make_dir(dir)?;
         replace(&root_path(dir), self.root_pem.as_bytes())?;
@@ -92,12 +107,24 @@ fn read(path: &Path) -> Result<String, IdentityError> {
     std::fs::read_to_string(path).map_err(failed("read", path))
 }
 
-/// Creates a folder that only root can enter.
+/// Creates a directory and any missing parents with mode 0700.
+///
+/// # Errors
+///
+/// Returns [`IdentityError::File`] if a directory cannot be created.
 pub fn make_dir(dir: &Path) -> Result<(), IdentityError> {
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed("make folder", dir))
+    std::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(dir)
+        .map_err(failed("create directory", dir))
 }
 
-/// Replaces a file atomically and durably; only root can read it.
+/// Atomically and durably replaces a file, with mode 0600.
+///
+/// # Errors
+///
+/// Fails if the temporary file cannot be written or renamed, or the directory cannot be synced.
 pub fn replace(path: &Path, content: &[u8]) -> Result<(), IdentityError> {
     // Two writers of one file must not share the temporary file.
     static NEXT: AtomicU64 = AtomicU64::new(0);
@@ -117,7 +144,7 @@ pub fn replace(path: &Path, content: &[u8]) -> Result<(), IdentityError> {
     Ok(())
 }
 
-/// Removes a file or a folder that may be missing.
+/// Removes a file or directory using `operation`, ignoring a missing path.
 pub(crate) fn remove(path: &Path, operation: impl Fn(&Path) -> std::io::Result<()>) -> Result<(), Error> {
     match operation(path) {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
@@ -155,7 +182,7 @@ mod tests {
         use std::os::unix::fs::PermissionsExt;
         let written = std::fs::read_to_string(node_path(dir.path())).expect("file");
         assert!(!written.contains("PRIVATE KEY"), "{written}");
-        // The format of an earlier version.
+        // Earlier versions stored the key unencrypted.
         let bare = format!("{}\n{}", identity.key_pem.trim_end(), identity.certificate_pem);
         replace(&node_path(dir.path()), bare.as_bytes()).expect("write");
         let loaded = NodeIdentity::load(dir.path(), &keystore).expect("load").expect("there");

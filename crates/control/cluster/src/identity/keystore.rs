@@ -1,15 +1,15 @@
-//! The vault holds the node's data key, which seals its secrets on disk. The unlock key can seal the data
-//! key.
+//! The keystore holds the data keys that encrypt a node's secrets at rest. The unlock key can in turn encrypt
+//! the data keys.
 //!
 //! ```text
-//! unlock key (kept by people; in the cluster's store while autolock is on)
-//!   └─ seals ─► data keys (`data-key.json`; in the clear while autolock is off)
+//! unlock key (kept by the operator, and in the cluster store while autolock is on)
+//!   └─ seals ─► data keys (`data-key.json`; plaintext while autolock is off)
 //!                 └─ seal ─► Raft log, snapshot, assignment, the node's private key
 //! ```
 //!
-//! So turning autolock on or off, or replacing the unlock key, rewrites only one small file. When a data key
-//! that was stored in the clear gets locked, a new data key is generated for all later writes. The data under
-//! the old key disappears with the old log and snapshots.
+//! Toggling autolock or rotating the unlock key therefore rewrites only one small file. Locking a keystore
+//! whose keys were stored in plaintext generates a new data key for subsequent writes. Data encrypted with
+//! the old key is removed along with old log segments and snapshots.
 
 use super::{IdentityError, files, random};
 use base64::Engine as _;
@@ -26,21 +26,25 @@ use std::sync::Arc;
 const FILE: &str = "data-key.json";
 /// Version of the file's format.
 const FORMAT: u32 = 1;
-/// First byte of sealed data. JSON, PEM and zstd start with other bytes, so unsealed data of an older version
-/// can be recognised.
+/// First byte of sealed data. JSON, PEM and zstd start with other bytes, which identifies unsealed data from
+/// older versions.
 const SEALED_TAG: u8 = 1;
-/// Length of the first byte and the number of the data key.
+/// Length of the header: the tag byte and the data key number.
 const HEADER_LEN: usize = 1 + size_of::<u32>();
 const KEY_LEN: usize = 32;
 /// Prefix of an unlock key, the same as SwarmKit's.
 const UNLOCK_PREFIX: &str = "SWMKEY-1-";
 
-/// The key that people keep: `SWMKEY-1-` and 32 bytes in base64 without padding.
+/// The operator's unlock key, encoded as `SWMKEY-1-` followed by 32 bytes in unpadded base64.
 #[derive(Clone, PartialEq, Eq)]
 pub struct UnlockKey([u8; KEY_LEN]);
 
 impl UnlockKey {
-    /// Generates a key.
+    /// Generates a random key.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the system random number generator fails.
     pub fn generate() -> Result<Self, IdentityError> {
         random().map(Self)
     }
@@ -51,7 +55,7 @@ impl UnlockKey {
         bytes.try_into().ok().map(Self)
     }
 
-    /// The key as a text for people.
+    /// Encodes the secret key as a printable string.
     pub fn reveal(&self) -> String {
         format!("{UNLOCK_PREFIX}{}", STANDARD_NO_PAD.encode(self.0))
     }
@@ -63,56 +67,56 @@ impl fmt::Debug for UnlockKey {
     }
 }
 
-/// Why the vault, or data in it, cannot be opened.
+/// An error in opening the keystore or unsealing data.
 #[derive(Debug, thiserror::Error)]
 pub enum KeystoreError {
-    /// The vault is locked, and no unlock key was given.
+    /// The keystore is locked, and no unlock key was given.
     #[error("the data key is locked")]
     Locked,
     /// The unlock key is wrong.
-    #[error("the unlock key does not open the data key")]
+    #[error("incorrect unlock key")]
     WrongKey,
-    /// The file is damaged.
-    #[error("read {path}: {reason}")]
+    /// The key file is corrupt.
+    #[error("failed to read {path}: {reason}")]
     Unreadable {
-        /// The file.
+        /// Path of the key file.
         path: String,
-        /// The problem.
+        /// Description of the corruption.
         reason: String,
     },
-    /// A newer program wrote the file.
-    #[error("read {path}: {newer}")]
+    /// The key file was written by a newer release.
+    #[error("failed to read {path}: {newer}")]
     Newer {
-        /// The file.
+        /// Path of the key file.
         path: String,
-        /// The format of the file.
+        /// Details of the unsupported format version.
         newer: NewerFormatError,
     },
     /// The sealed data was changed, or belongs to another node.
-    #[error("what was sealed as {what} is damaged, or was sealed by another node")]
+    #[error("failed to decrypt {what}: the data is corrupt or was encrypted by another node")]
     Damaged {
-        /// The name under which it was sealed.
+        /// Label under which the data was sealed.
         what: &'static str,
     },
-    /// The data is sealed under a key that does not exist here.
-    #[error("data key {number}, under which {what} was sealed, is missing")]
+    /// The data was sealed with a key that is not in this keystore.
+    #[error("failed to decrypt {what}: data key {number} is missing")]
     Missing {
-        /// The key's number.
+        /// Number of the missing data key.
         number: u32,
-        /// The name of the sealed data.
+        /// Label under which the data was sealed.
         what: &'static str,
     },
-    /// An error of a file or of the random generator.
+    /// File I/O or random number generation failed.
     #[error(transparent)]
     Identity(#[from] IdentityError),
 }
 
-/// The content of the file.
+/// Contents of `data-key.json`.
 #[derive(Serialize, Deserialize)]
 struct KeyFile {
     format: u32,
     locked: bool,
-    /// Data keys by number, in base64. They are sealed under the unlock key if the vault is locked.
+    /// Base64-encoded data keys by number, encrypted with the unlock key if `locked` is set.
     keys: BTreeMap<u32, String>,
 }
 
@@ -127,7 +131,7 @@ struct Shared {
     keys: RwLock<Keys>,
 }
 
-/// An open vault. Clones are handles to the same vault.
+/// An open keystore. Clones share the same keys.
 #[derive(Clone)]
 pub struct Keystore {
     shared: Arc<Shared>,
@@ -140,8 +144,12 @@ impl fmt::Debug for Keystore {
 }
 
 impl Keystore {
-    /// Opens the vault of this folder. A locked vault needs the unlock key. A missing vault is created,
-    /// unlocked. Blocks.
+    /// Opens the keystore in `dir`, creating an unlocked one if none exists. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the keystore is locked and `unlock` is missing or wrong, or if the key file is inaccessible,
+    /// corrupt or from a newer release.
     pub fn open(dir: &Path, unlock: Option<&UnlockKey>) -> Result<Self, KeystoreError> {
         let file = dir.join(FILE);
         let bytes = match std::fs::read(&file) {
@@ -174,12 +182,13 @@ impl Keystore {
                 None => bytes,
                 Some(key) => decrypt(&key.0, &number.to_le_bytes(), &bytes).ok_or(KeystoreError::WrongKey)?,
             };
-            let key =
-                bytes.try_into().map_err(|_| unreadable(format!("data key {number} has no 32 bytes")))?;
+            let key = bytes
+                .try_into()
+                .map_err(|_| unreadable(format!("data key {number} is not 32 bytes long")))?;
             data.insert(number, key);
         }
         if data.is_empty() {
-            return Err(unreadable("it holds no key".into()));
+            return Err(unreadable("the file contains no keys".into()));
         }
         Ok(Self { shared: Arc::new(Shared { file, keys: RwLock::new(Keys { data, unlock }) }) })
     }
@@ -191,13 +200,17 @@ impl Keystore {
         Ok(Self { shared: Arc::new(Shared { file, keys: RwLock::new(keys) }) })
     }
 
-    /// Whether the vault is locked by this unlock key, or by none.
+    /// Returns whether the current unlock key equals `key`. `None` matches an unlocked keystore.
     pub fn is_locked_by(&self, key: Option<&UnlockKey>) -> bool {
         self.shared.keys.read().unlock.as_ref() == key
     }
 
-    /// Locks the vault with this unlock key from now on, or unlocks it with `None`. Blocks. After a crash,
-    /// either the old or the new key is valid.
+    /// Sets the unlock key, or removes it if `unlock` is `None`. A crash leaves either the old or the new key
+    /// valid. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if random number generation fails or the key file cannot be written.
     pub fn lock_by(&self, unlock: Option<UnlockKey>) -> Result<(), KeystoreError> {
         let mut keys = self.shared.keys.write();
         let mut data = keys.data.clone();
@@ -211,7 +224,12 @@ impl Keystore {
         Ok(())
     }
 
-    /// Seals `plain`. `what` is bound to the result, and is needed again to unseal it.
+    /// Encrypts `plain` with the latest data key. The label `what` is authenticated and must be passed again
+    /// to unseal the result.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a nonce cannot be generated or `plain` exceeds the AES-GCM size limit.
     pub fn seal(&self, what: &'static str, plain: &[u8]) -> Result<Vec<u8>, KeystoreError> {
         let keys = self.shared.keys.read();
         // There is always a key: `open` and `create` ensure it.
@@ -223,8 +241,12 @@ impl Keystore {
         Ok(sealed)
     }
 
-    /// Returns data that was sealed as `what`. Unsealed data was written before vaults existed, and is
-    /// returned as it is.
+    /// Decrypts data sealed under the label `what`. Plaintext written before the keystore was introduced is
+    /// returned unchanged.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the data key is missing or the data fails authentication.
     pub fn unseal(&self, what: &'static str, bytes: Vec<u8>) -> Result<Vec<u8>, KeystoreError> {
         let Some((&SEALED_TAG, rest)) = bytes.split_first() else { return Ok(bytes) };
         let (number, sealed) = rest.split_first_chunk().ok_or(KeystoreError::Damaged { what })?;
@@ -258,12 +280,12 @@ fn cipher(key: &[u8; KEY_LEN]) -> Option<LessSafeKey> {
     UnboundKey::new(&AES_256_GCM, key).ok().map(LessSafeKey::new)
 }
 
-/// AES-256-GCM with a random nonce, which precedes the ciphertext. This is safe for 2^32 messages under one
-/// key (NIST SP 800-38D, 8.3).
+/// Encrypts with AES-256-GCM and prepends the random nonce. Safe for up to 2^32 messages per key (NIST SP
+/// 800-38D, section 8.3).
 pub(crate) fn encrypt(key: &[u8; KEY_LEN], bound: &[u8], plain: &[u8]) -> Result<Vec<u8>, IdentityError> {
     let nonce: [u8; NONCE_LEN] = random()?;
     let mut text = plain.to_vec();
-    let failed = || IdentityError::Unreadable("a text too long to be sealed".into());
+    let failed = || IdentityError::Unreadable("the data is too large to encrypt".into());
     cipher(key)
         .ok_or_else(failed)?
         .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(bound), &mut text)
@@ -342,7 +364,7 @@ mod tests {
         assert_eq!(opened.unseal("entry", before.clone()).expect("unseal"), b"before");
         assert_eq!(opened.unseal("entry", after.clone()).expect("unseal"), b"after");
 
-        // Somebody who copied the disk before it was locked cannot read anything that was written later.
+        // A copy of the disk taken before locking cannot decrypt data written afterward.
         let thief = tempfile::tempdir().expect("folder");
         std::fs::write(thief.path().join(FILE), bare).expect("write");
         let thief = Keystore::open(thief.path(), None).expect("open");

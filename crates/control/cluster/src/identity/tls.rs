@@ -1,5 +1,5 @@
-//! TLS between nodes: configurations from the node's identity. When the certificate is renewed they are
-//! replaced, and open connections continue.
+//! TLS configurations for inter-node connections. Certificate renewal replaces them without affecting open
+//! connections.
 
 use super::files::NodeIdentity;
 use super::{IdentityError, ca};
@@ -11,41 +11,49 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
 use std::sync::Arc;
 
-/// The ALPN name of streams between nodes. They share a port with gRPC.
+/// ALPN protocol for node-to-node streams, which share a port with gRPC.
 pub const STREAM_PROTOCOL: &[u8] = b"gantry-stream/1";
 
-/// The identity for new connections. Server, clients and renewal share it.
+/// Replaceable TLS credentials, shared by the server, the clients and certificate renewal.
 #[derive(Clone)]
 pub struct Credentials {
     current: Arc<RwLock<Arc<Tls>>>,
 }
 
-/// Everything made from one certificate.
+/// The TLS configurations derived from one certificate.
 pub struct Tls {
-    /// The identity.
+    /// Identity from which the configurations were built.
     pub identity: NodeIdentity,
-    /// For connections that others open.
+    /// Configuration for incoming gRPC and stream connections.
     pub server: Arc<ServerConfig>,
-    /// For connections that this node opens.
+    /// Configuration for outgoing gRPC connections.
     pub client: Arc<ClientConfig>,
-    /// For connections that may only be streams.
+    /// Configuration for incoming connections that are restricted to streams.
     pub stream_server: Arc<ServerConfig>,
-    /// For streams that this node opens.
+    /// Configuration for outgoing streams.
     pub stream_client: Arc<ClientConfig>,
 }
 
 impl Credentials {
-    /// The TLS configurations for an identity.
+    /// Builds the TLS configurations for `identity`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a certificate or the key is malformed or rejected by rustls.
     pub fn new(identity: NodeIdentity) -> Result<Self, IdentityError> {
         Ok(Self { current: Arc::new(RwLock::new(Arc::new(Tls::new(identity)?))) })
     }
 
-    /// The configurations for new connections.
+    /// Returns the configurations to use for new connections.
     pub fn current(&self) -> Arc<Tls> {
         self.current.read().clone()
     }
 
     /// Replaces the certificate for new connections.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a certificate or the key is malformed or rejected by rustls.
     pub fn replace(&self, identity: NodeIdentity) -> Result<(), IdentityError> {
         let fresh = Arc::new(Tls::new(identity)?);
         *self.current.write() = fresh;
@@ -63,14 +71,14 @@ fn provider() -> Arc<rustls::crypto::CryptoProvider> {
 
 fn roots(root_pem: &str) -> Result<RootCertStore, IdentityError> {
     let mut roots = RootCertStore::empty();
-    roots.add(ca::der_of(root_pem)?).map_err(failed("trust the cluster's CA"))?;
+    roots.add(ca::der_of(root_pem)?).map_err(failed("failed to load the cluster CA certificate"))?;
     Ok(roots)
 }
 
 fn client_builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier>, IdentityError> {
     ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(failed("configure TLS 1.3"))
+        .map_err(failed("failed to configure TLS 1.3"))
 }
 
 impl Tls {
@@ -85,15 +93,15 @@ impl Tls {
             .map_err(|e| IdentityError::Unreadable(e.to_string()))?;
         let mut server = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(failed("configure TLS 1.3"))?
+            .map_err(failed("failed to configure TLS 1.3"))?
             .with_client_cert_verifier(verifier)
             .with_single_cert(chain.clone(), key.clone_key())
-            .map_err(failed("take the node's certificate"))?;
+            .map_err(failed("failed to load the node certificate"))?;
         server.alpn_protocols = vec![b"h2".to_vec(), STREAM_PROTOCOL.to_vec()];
         let mut client = client_builder()?
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, key)
-            .map_err(failed("take the node's certificate"))?;
+            .map_err(failed("failed to load the node certificate"))?;
         client.alpn_protocols = vec![b"h2".to_vec()];
         // A resumed session would keep the role of the certificate that it started with.
         client.resumption = rustls::client::Resumption::disabled();
@@ -111,15 +119,23 @@ impl Tls {
     }
 }
 
-/// The configuration for a joining node, which has the CA's certificate but none of its own.
+/// Builds the client configuration for a joining node, which trusts the CA but has no certificate yet.
+///
+/// # Errors
+///
+/// Fails if `root_pem` is not a valid CA certificate.
 pub fn joiner_config(root_pem: &str) -> Result<Arc<ClientConfig>, IdentityError> {
     let mut config = client_builder()?.with_root_certificates(roots(root_pem)?).with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(Arc::new(config))
 }
 
-/// The configuration for fetching the CA's certificate, whose digest the caller then checks. Such a
-/// connection must not carry anything else.
+/// Builds a client configuration that skips server verification. Use it only to fetch the CA certificate, and
+/// then check that certificate's digest.
+///
+/// # Errors
+///
+/// Fails if the crypto provider does not support TLS 1.3.
 pub fn unverified_config() -> Result<Arc<ClientConfig>, IdentityError> {
     let mut config = client_builder()?
         .dangerous()

@@ -11,7 +11,7 @@ const DIGEST_LENGTH: usize = 50;
 /// Length of 128 bits in base 36.
 const SECRET_LENGTH: usize = 25;
 
-/// The parts of a token.
+/// A parsed join token.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
     /// Digest of the CA certificate (DER) in base 36.
@@ -27,11 +27,19 @@ impl std::fmt::Debug for JoinToken {
 
 impl JoinToken {
     /// Generates a token for the cluster with this CA.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the system random number generator fails.
     pub fn generate(root_der: &[u8]) -> Result<Self, IdentityError> {
         Ok(Self { digest: fingerprint(root_der), secret: base36(&random::<16>()?, SECRET_LENGTH) })
     }
 
-    /// Parses a token from the command line.
+    /// Parses a token, ignoring surrounding whitespace.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`IdentityError::Token`] if the token is malformed.
     pub fn parse(text: &str) -> Result<Self, IdentityError> {
         let mut parts = text.trim().split('-');
         let (prefix, version, digest, secret) = (parts.next(), parts.next(), parts.next(), parts.next());
@@ -49,7 +57,11 @@ impl JoinToken {
         }
     }
 
-    /// Refuses the CA of another cluster.
+    /// Verifies that a CA certificate matches the token's digest.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`IdentityError::Fingerprint`] on a mismatch.
     pub fn check_root(&self, root_der: &[u8]) -> Result<(), IdentityError> {
         let found = fingerprint(root_der);
         if found == self.digest {
@@ -59,13 +71,17 @@ impl JoinToken {
         }
     }
 
-    /// The text for the command line.
+    /// Formats the token as a `SWMTKN-1-` string.
     pub fn text(&self) -> String {
         format!("SWMTKN-1-{}-{}", self.digest, self.secret)
     }
 }
 
 /// Generates the tokens for workers and managers.
+///
+/// # Errors
+///
+/// Fails if the system random number generator fails.
 pub fn generate_pair(root_der: &[u8]) -> Result<JoinTokens, IdentityError> {
     Ok(JoinTokens {
         worker: JoinToken::generate(root_der)?.text(),
@@ -73,7 +89,7 @@ pub fn generate_pair(root_der: &[u8]) -> Result<JoinTokens, IdentityError> {
     })
 }
 
-/// The role that belongs to a presented token. The comparison takes constant time.
+/// Returns the role granted by `presented`, or `None` if it matches neither token. Compares in constant time.
 pub fn role_of(presented: &str, tokens: &JoinTokens) -> Option<NodeRole> {
     let manager = equal(presented.trim(), &tokens.manager);
     let worker = equal(presented.trim(), &tokens.worker);
@@ -86,7 +102,7 @@ pub fn role_of(presented: &str, tokens: &JoinTokens) -> Option<NodeRole> {
     }
 }
 
-/// Compares digests, so that the duration reveals neither length nor content.
+/// Compares two strings by digest, so that timing reveals neither length nor content.
 fn equal(left: &str, right: &str) -> bool {
     if right.is_empty() {
         return false;
@@ -95,12 +111,12 @@ fn equal(left: &str, right: &str) -> bool {
     left.iter().zip(right.iter()).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
 }
 
-/// SHA-256 in base 36.
+/// Returns the SHA-256 digest of `der` in base 36.
 pub fn fingerprint(der: &[u8]) -> String {
     base36(&Sha256::digest(der), DIGEST_LENGTH)
 }
 
-/// A big-endian number with this many digits in base 36.
+/// Encodes a big-endian number as exactly `digits` base-36 digits.
 fn base36(bytes: &[u8], digits: usize) -> String {
     let mut value = bytes.to_vec();
     let mut out = Vec::with_capacity(digits);

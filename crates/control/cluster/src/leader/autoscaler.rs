@@ -1,5 +1,5 @@
-//! Scales services by what is asked of them: the nodes report requests and what tasks use, and the user's own figures are
-//! fetched. A request for a service without tasks is reported at once.
+//! Scales services on request load and resource usage reported by nodes, and on custom metrics. Nodes
+//! immediately report requests for a service that is scaled to zero.
 
 use crate::controller::{Controller, Step, StoreWatch, Tasks, Term};
 use crate::error::Result;
@@ -17,27 +17,27 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How often to look if nobody reports anything.
+/// Evaluation interval in the absence of new reports.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a user's figure is fetched.
+/// Interval between fetches of a custom metric.
 const METRIC_FETCH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Why a custom metric is not known.
+/// An error in fetching a custom metric.
 #[derive(Debug, thiserror::Error)]
 enum MetricError {
     #[error("{0}")]
     Fetch(TaskError),
-    #[error("{address} does not answer")]
+    #[error("request to {address} timed out")]
     Timeout { address: String },
 }
 
-/// A scaled service.
+/// Autoscaling state of one service.
 struct ScaledService {
     policy: Arc<Policy>,
     autoscaler: Autoscaler,
-    /// The user's figure, or why it is not known.
+    /// Result of the latest custom metric fetch.
     metric: Option<Result<f64, MetricError>>,
-    /// When the figure was last asked for.
+    /// When the custom metric was last requested.
     asked: Option<Instant>,
 }
 
@@ -47,7 +47,7 @@ pub struct Autoscalers {
     fetches: Tasks<ServiceId, Result<f64, MetricError>>,
 }
 
-/// What the nodes have reported.
+/// Load reports from the nodes.
 pub struct Loads {
     by_service: HashMap<ServiceId, Vec<(NodeId, Timestamp, ServiceLoad)>>,
     /// Whether every ready node has reported recently.
@@ -60,7 +60,7 @@ impl Autoscalers {
         Self { services: HashMap::new(), load_changes, fetches: Tasks::default() }
     }
 
-    /// Stores the custom metrics that have arrived, and asks for those that are due.
+    /// Records completed custom metric fetches and starts those that are due.
     fn fetch_metrics(&mut self, term: &Term) {
         for (id, metric) in self.fetches.take_finished() {
             self.services.entry(id).and_modify(|service| service.metric = Some(metric));
@@ -116,7 +116,7 @@ impl Controller for Autoscalers {
         Step::polling(state.persistent_services().filter_map(scale).collect(), now, POLL_INTERVAL)
     }
 
-    /// Each service is written on its own, so that a conflict with its update does not delay the others.
+    /// Writes each service separately, so that a conflict on one does not delay the others.
     async fn apply(&mut self, term: &Term, effects: Vec<Self::Effect>) -> Result<()> {
         let mut result = Ok(());
         for (id, scale) in effects {
@@ -133,7 +133,8 @@ impl Controller for Autoscalers {
     }
 }
 
-/// Takes a service's policy if it has changed. With an invalid policy, the service keeps its number of tasks.
+/// Starts, updates or stops tracking a service's autoscaling policy. A service with an invalid policy keeps
+/// its replica count.
 fn track(watched: &mut HashMap<ServiceId, ScaledService>, state: &State, id: &ServiceId) {
     let Some(policy) = state.labels(id).valid_autoscaling() else {
         watched.remove(id);

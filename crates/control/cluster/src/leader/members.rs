@@ -1,5 +1,5 @@
-//! Keeps the store's membership as the operator wants it, and publishes it: removes demoted and deleted managers,
-//! and records who is reachable. Promoted nodes ask to be added themselves ([`crate::manager::control`]).
+//! Reconciles store membership with node roles: removes demoted and deleted managers and records manager
+//! reachability. Promoted nodes request membership themselves ([`crate::manager::control`]).
 
 use crate::controller::{Controller, Step, Term};
 use crate::error::Result;
@@ -11,7 +11,7 @@ use gantry_planner::membership::{Action, Members, Membership};
 use jiff::Timestamp;
 use std::time::Duration;
 
-/// How often to check without a change in the store, which does not know the reachability.
+/// Polling interval, needed because reachability changes produce no store events.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub struct MembershipController(Membership);
@@ -51,7 +51,8 @@ impl Controller for MembershipController {
                 }
                 Action::HandOver => {
                     tracing::warn!(
-                        "this manager reaches etcd, but most nodes do not reach it; another one is to lead"
+                        "this manager can reach etcd, but most nodes cannot reach this manager; \
+                         transferring leadership"
                     );
                     drop(term.manager.store.hand_over().await);
                     tokio::time::sleep(POLL_INTERVAL).await;
@@ -82,7 +83,8 @@ async fn set_status(manager: &Manager, id: &NodeId, wanted: Option<ManagerStatus
         .map_err(Into::into)
 }
 
-/// A lease in etcd says nothing about the way to this manager. If it went on, it would declare all other nodes down.
+/// Returns whether this leader holds its etcd lease but is partitioned from most nodes. Such a leader would
+/// wrongly mark them all as down.
 fn is_cut_off(term: &Term) -> bool {
     if term.manager.store.embedded().is_some() {
         return false;
@@ -101,8 +103,7 @@ fn is_cut_off(term: &Term) -> bool {
 
 async fn remove(manager: &Manager, id: &NodeId) {
     let _membership = manager.membership().await;
-    // The node may be in the middle of joining. The lock makes us wait for that, and then its role is read
-    // again.
+    // The node may have been joining while we waited for the lock, so recheck its role.
     let still = manager.store.read().node(id).is_none_or(|node| node.spec.role != NodeRole::Manager);
     if !still {
         return;
@@ -110,12 +111,12 @@ async fn remove(manager: &Manager, id: &NodeId) {
     let result = if id == manager.store.id() {
         manager.store.hand_over().await
     } else if !manager.store.can_lose(id) && manager.store.voters().contains(id) {
-        return tracing::debug!(node = %id, "a demoted manager stays in Raft until a majority without it can be reached");
+        return tracing::debug!(node = %id, "deferring removal of a demoted manager from Raft until there is a quorum without it");
     } else {
         manager.store.remove_member(id).await
     };
     match result {
-        Ok(()) => tracing::info!(node = %id, "a node is no manager any more"),
-        Err(error) => tracing::warn!(node = %id, %error, "removing a manager from Raft failed; trying again"),
+        Ok(()) => tracing::info!(node = %id, "node is no longer a manager"),
+        Err(error) => tracing::warn!(node = %id, %error, "failed to remove a manager from Raft; retrying"),
     }
 }

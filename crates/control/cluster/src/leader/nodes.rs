@@ -1,5 +1,5 @@
-//! Marks nodes as down if their heartbeats fail, or at once if most other nodes say that they are dead. Fences those
-//! whose lease has run out, and records clocks that are off.
+//! Node health controller. Marks a node as down after missed heartbeats, or immediately if most other nodes
+//! report it as dead. Also fences nodes whose lease has expired and records clock skew.
 
 use crate::controller::{Controller, Step, StoreWatch, Term};
 use crate::error::Result;
@@ -13,23 +13,24 @@ use std::time::{Duration, Instant};
 
 /// Shortest and longest interval between checks.
 const POLL_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(250));
-/// A node that spoke to the leader within this time is not dead, whatever others say.
+/// A node that contacted the leader within this window is considered alive, regardless of other nodes'
+/// reports.
 const RECENT_CONTACT_WINDOW: Duration = Duration::from_secs(2);
 
 pub struct NodeHealth {
     detector: FailureDetector,
-    /// Since when this leader has read heartbeats without a pause.
+    /// Start of the period in which this leader has processed heartbeats without stalling.
     listening: Instant,
     /// When the last step ended.
     idle_since: Instant,
 }
 
-/// What the leader has heard from the nodes.
+/// Node health data derived from heartbeats.
 pub struct Heartbeats {
     evidence: Evidence,
     /// Nodes that have missed too many heartbeats.
     late: Vec<NodeId>,
-    /// Nodes with singletons whose lease has run out.
+    /// Nodes with singletons whose lease has expired.
     expired: Vec<NodeId>,
     /// How far each node's clock is ahead of the cluster's, in milliseconds.
     skews: Vec<(NodeId, i64)>,
@@ -39,7 +40,7 @@ pub struct Heartbeats {
 pub enum Action {
     MarkDead(NodeId),
     MarkLate(Vec<NodeId>),
-    /// Gives up the singletons of a node.
+    /// Releases a node's singletons for rescheduling.
     Fence(NodeId, Vec<Change>),
     /// Records clock skews, for the next leader and for operators.
     RecordClocks(Vec<Change>),
@@ -64,7 +65,7 @@ impl Controller for NodeHealth {
     async fn observe(&mut self, term: &Term) -> Result<Heartbeats> {
         let period = term.manager.heartbeat();
         if self.idle_since.elapsed() > POLL_INTERVAL_RANGE.1 + period {
-            // This manager was stopped, or is overloaded. Heartbeats may wait for it unread.
+            // This manager was suspended or overloaded, so heartbeats may still be queued.
             self.listening = Instant::now();
         }
         term.clocks_synced().await;
@@ -99,7 +100,8 @@ impl Controller for NodeHealth {
         Step::polling(actions, now, (heard.period / 4).clamp(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1))
     }
 
-    /// Failures are not returned, because a backoff would delay the detection of other nodes' failures.
+    /// Applies the actions without returning errors, because a backoff would delay failure detection for
+    /// other nodes.
     async fn apply(&mut self, term: &Term, actions: Vec<Action>) -> Result<()> {
         let manager = &term.manager;
         for action in actions {
@@ -112,15 +114,16 @@ impl Controller for NodeHealth {
                         .await;
                 }
                 Action::Fence(id, changes) => {
-                    // Without a session it gets no lease, and a new session changes the node in the store first.
+                    // Close the session to stop lease renewals. A new session first modifies the node object
+                    // in the store.
                     manager.sessions.dismiss(&id);
                     if has_lease_expired(term, &id) && manager.store.propose(changes).await.is_ok() {
-                        tracing::warn!(node = %id, "the lease of a node has run out; its singletons start elsewhere");
+                        tracing::warn!(node = %id, "node lease expired; rescheduling its singletons");
                     }
                 }
                 Action::RecordClocks(changes) => {
                     if let Err(error) = manager.store.propose(changes).await {
-                        tracing::debug!(%error, "recording clocks failed; trying again");
+                        tracing::debug!(%error, "failed to record clock skew; retrying");
                     }
                 }
             }
@@ -134,15 +137,15 @@ impl Controller for NodeHealth {
     }
 }
 
-/// Whether the singletons of a silent node have certainly ended.
+/// Returns whether an unresponsive node's singletons are guaranteed to have stopped.
 fn has_lease_expired(term: &Term, id: &NodeId) -> bool {
     let renewed = term.manager.sessions.last_lease(id).map(|renewed| renewed.elapsed());
     lease::has_expired(renewed, term.since.elapsed(), term.manager.timing.election)
 }
 
-/// Collects which node hears which. Managers also speak to the leader through Raft.
+/// Collects node-to-node reachability. Raft traffic from a manager also counts as contact with the leader.
 fn evidence(term: &Term) -> Evidence {
-    // Usually the leader misses no node, and nothing needs to be collected.
+    // Fast path: the leader sees no unresponsive nodes.
     if term.manager.sessions.silent_at(term.manager.store.id()).is_none_or(|silent| silent.is_empty()) {
         return Evidence::default();
     }
@@ -153,7 +156,7 @@ fn evidence(term: &Term) -> Evidence {
 }
 
 async fn give_up(term: &Term, id: &NodeId) {
-    let message = "most other nodes hear nothing of it, not even an answer of its kernel";
+    let message = "unreachable from most other nodes; not even its kernel responds";
     mark(term, id, message, |node| {
         let was_gone = std::mem::replace(&mut node.status.gone, true);
         !was_gone || node.status.state != NodeState::Down
@@ -163,12 +166,12 @@ async fn give_up(term: &Term, id: &NodeId) {
 
 async fn miss(term: &Term, id: &NodeId, limit: Duration, is_late: impl Fn(&Node) -> bool) {
     let message = format!("no heartbeat for {} s{}", limit.as_secs_f32(), diagnosis(term, id));
-    // The write is repeated if the node has changed, perhaps because it is back.
+    // Recheck on each retry: a conflicting write may mean that the node has reconnected.
     mark(term, id, &message, |node| node.status.state != NodeState::Down && is_late(node)).await;
 }
 
-/// What else the leader knows about a node without heartbeats. If the node's kernel still answers, the
-/// machine is not the cause.
+/// Returns a hint to append to a missed-heartbeat message. If the node's kernel still responds, the host
+/// itself has not failed.
 fn diagnosis(term: &Term, id: &NodeId) -> String {
     let store = &term.manager.store;
     if term.manager.sessions.silent_at(store.id()).is_none_or(|silent| silent.contains(id)) {
@@ -176,10 +179,10 @@ fn diagnosis(term: &Term, id: &NodeId) -> String {
     }
     let own = store.members().into_iter().find(|member| member.node_id == *store.id());
     let addr = own.map(|member| member.addr).unwrap_or_default();
-    format!(", though its machine may live: its daemon does not run, or TCP from there to {addr} is blocked")
+    format!(", but the host may be up: its daemon is not running, or its TCP traffic to {addr} is blocked")
 }
 
-/// Marks a node as down. `is_due` says whether there is anything to do, and may make further changes.
+/// Marks a node as down if `is_due` returns true. `is_due` may also modify the node.
 async fn mark(term: &Term, id: &NodeId, message: &str, is_due: impl Fn(&mut Node) -> bool) {
     let changed = term.manager.change_node(id, |node| {
         let change = is_due(node);
@@ -192,6 +195,6 @@ async fn mark(term: &Term, id: &NodeId, message: &str, is_due: impl Fn(&mut Node
         change
     });
     if let Err(error) = changed.await {
-        tracing::debug!(%error, node = %id, "marking a node down failed; trying again");
+        tracing::debug!(%error, node = %id, "failed to mark a node as down; retrying");
     }
 }

@@ -1,5 +1,5 @@
-//! Tells the sessions about changes of the store. A change wakes only the nodes that it concerns, so its cost does not depend on
-//! the size of the cluster.
+//! Notifies sessions of store changes. Only affected nodes are woken, so the cost is independent of cluster
+//! size.
 
 use crate::config::RemoteManager;
 use crate::controller::{Controller, Step, StoreWatch, Term};
@@ -8,27 +8,28 @@ use gantry_planner::State;
 use jiff::Timestamp;
 use std::time::{Duration, Instant};
 
-/// A round owes a pause of so many times its own length, up to the debounce time.
+/// Delay accrued by each round as a multiple of its duration, capped at the debounce interval.
 const IDLE_FACTOR: u32 = 100;
-/// So many of the longest pauses may be owed. The start of a task is a few changes in a row, and none of them should wait.
+/// Number of debounce intervals that can accrue before throttling starts. Starting a task takes several
+/// consecutive changes, and none should be delayed.
 const BURST: u32 = 4;
 
-/// Spaces the rounds, so that a busy cluster's changes are gathered into one message.
+/// Rate limiter for notification rounds, which coalesces a busy cluster's changes into fewer messages.
 struct Throttle {
     debounce: Duration,
-    /// When all pauses so far would be over.
+    /// Time at which all accrued delay has elapsed.
     even: Instant,
 }
 
 impl Throttle {
-    /// Notes a round. Returns the time from its beginning to the next one.
+    /// Records a round and returns the delay from its start until the next round.
     fn after(&mut self, begun: Instant, took: Duration) -> Duration {
         self.even = self.even.max(begun) + (took * IDLE_FACTOR).min(self.debounce);
         (self.even - begun).saturating_sub(self.debounce * BURST)
     }
 }
 
-/// The managers and the heartbeat interval, which every node is told.
+/// The manager list and heartbeat interval, which are sent to every node.
 type Environment = (Vec<RemoteManager>, Duration);
 
 pub struct Notifier {
@@ -38,7 +39,7 @@ pub struct Notifier {
     next: Instant,
 }
 
-/// Wakes the sessions that the latest changes concern, or all of them.
+/// Effect that wakes the sessions affected by the latest changes, or all sessions.
 pub struct Announce {
     is_for_all: bool,
 }

@@ -1,5 +1,7 @@
-//! Tells the web hooks of jobs about runs that have failed. The run says in the store that this is still to do, so the next
-//! leader does what this one could not. A hook may therefore be told twice.
+//! Notifies job webhooks of failed runs.
+//!
+//! Pending notifications are recorded in the store so that a new leader can resume them. Delivery may
+//! therefore be duplicated.
 
 use crate::controller::{Controller, Step, StoreWatch, Tasks, Term};
 use crate::error::Result;
@@ -12,16 +14,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often to look for such runs.
+/// Polling interval for pending notifications.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a hook may take.
+/// Timeout for one webhook request.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
-/// The first pause after a refusal. Each later one is twice as long.
+/// Delay after the first failed delivery. It doubles with each retry.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-/// How long after the end of its run a message is given up.
+/// Time after a run ends at which its undelivered notification is dropped.
 const MAX_MESSAGE_AGE: Duration = Duration::from_secs(600);
 
-/// Each job's webhook gets one message at a time.
+/// Controller that delivers notifications, one at a time per job.
 #[derive(Default)]
 pub struct JobWebhooks(Tasks<ServiceId>);
 
@@ -64,15 +66,17 @@ impl Controller for JobWebhooks {
 async fn notify(term: &Term, run: &Run) {
     let store = &term.manager.store;
     // Chat systems show the field `text`.
-    let text = format!("Run {} of job {} has ended as {}: {}", run.number, run.job, run.state, run.reason);
+    let text =
+        format!("Run {} of job {} finished with state {}: {}", run.number, run.job, run.state, run.reason);
     let message =
         serde_json::json!({"text": text, "Run": Run { unnotified: false, ..run.clone() }}).to_string();
     let address = || store.read().labels(&run.job_id).valid_job().map(|job| job.webhook.clone());
     let is_fresh =
         || run.ended_at.is_some_and(|end| store.now().duration_since(end).unsigned_abs() < MAX_MESSAGE_AGE);
-    // Otherwise messages could pile up faster than a hook that hangs lets them go. A new leader gives each one a try.
+    // Drop old notifications so that they cannot pile up behind a hung webhook. A new leader still tries each
+    // one once.
     if !is_fresh() && term.since.elapsed() > MAX_MESSAGE_AGE {
-        return tracing::warn!(job = run.job, run = run.number, "a web hook is too far behind to be told");
+        return tracing::warn!(job = run.job, run = run.number, "dropping an expired webhook notification");
     }
     let mut pause = INITIAL_BACKOFF;
     while let Some(address) = address().filter(|address| !address.is_empty()) {
@@ -81,10 +85,15 @@ async fn notify(term: &Term, run: &Run) {
         let error = match told.await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "it does not answer".to_owned(),
+            Err(_) => "request timed out".to_owned(),
         };
         if !is_fresh() {
-            return tracing::warn!(job = run.job, run = run.number, error, "tell a web hook about a failure");
+            return tracing::warn!(
+                job = run.job,
+                run = run.number,
+                error,
+                "failed to deliver a job failure webhook"
+            );
         }
         tokio::time::sleep(pause).await;
         pause *= 2;

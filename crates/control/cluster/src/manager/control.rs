@@ -1,4 +1,5 @@
-//! Answers calls of other managers: writes, membership and logs at the leader, and questions about the store anywhere.
+//! Manager-to-manager RPCs. The leader serves writes, membership changes and logs; any manager serves store
+//! queries.
 
 use super::Manager;
 use super::logs::LogRequest;
@@ -12,16 +13,16 @@ use gantry_model::node::NodeRole;
 use std::pin::Pin;
 use tonic::{Request, Response, Status};
 
-/// Log messages in one part.
+/// Maximum number of log messages per response chunk.
 const LOG_BATCH_SIZE: usize = 64;
 
-/// Answers other managers.
+/// Implementation of the `Control` gRPC service.
 pub struct ControlService {
     manager: Manager,
 }
 
 impl ControlService {
-    /// The service of this manager.
+    /// Creates the service for `manager`.
     pub fn new(manager: Manager) -> Self {
         Self { manager }
     }
@@ -38,31 +39,31 @@ impl ControlService {
         Ok(subject)
     }
 
-    /// As [`Self::admit`], but the caller must still be a manager. The certificate of a demoted manager
-    /// remains valid for months.
+    /// Authorizes like [`Self::admit`], and also requires that the caller is still a manager. A demoted
+    /// manager's certificate stays valid for months.
     fn admit_manager<T>(&self, request: &Request<T>) -> Result<(), Status> {
         self.admit(request)?;
         self.admit_peer(request)
     }
 
-    /// The same, whether this manager leads or not.
+    /// Checks that the caller is still a manager, without requiring this node to be the leader.
     fn admit_peer<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let subject = status::manager(request)?;
         if self.manager.store.read().cluster().is_none() {
-            let reason = self.manager.store.problem().unwrap_or_else(|| "it is catching up".into());
-            return Err(status(Error::unavailable(format!("it has no state: {reason}"))));
+            let reason = self.manager.store.problem().unwrap_or_else(|| "still catching up".into());
+            return Err(status(Error::unavailable(format!("the manager has no state: {reason}"))));
         }
         let role = self.manager.store.read().node(&subject.node_id).map(|node| node.spec.role);
         let member = self.manager.store.members().iter().any(|member| member.node_id == subject.node_id);
         if is_manager(role, member) {
             return Ok(());
         }
-        let text = format!("Permission denied: node {} is not a manager any more", subject.node_id);
+        let text = format!("Permission denied: node {} is no longer a manager", subject.node_id);
         Err(status(Error::denied(text)))
     }
 }
 
-/// Whether a node counts as a manager: its specification says so, or it is still a member of Raft.
+/// Returns whether a node has the manager role or is still a store member.
 fn is_manager(role: Option<NodeRole>, member: bool) -> bool {
     role == Some(NodeRole::Manager) || member
 }
@@ -75,7 +76,7 @@ impl Control for ControlService {
         self.admit_manager(&request)?;
         let write: Write = status::parse(&request.get_ref().data, "a forwarded request")?;
         let outcome = self.manager.execute(write).await.map_err(status)?;
-        Ok(Response::new(Payload { data: status::json(&outcome, "the answer")? }))
+        Ok(Response::new(Payload { data: status::json(&outcome, "the response")? }))
     }
 
     async fn join_raft(&self, request: Request<JoinRaftRequest>) -> Result<Response<Empty>, Status> {
@@ -88,7 +89,7 @@ impl Control for ControlService {
             .is_some_and(|node| node.spec.role == NodeRole::Manager);
         if !wanted {
             return Err(status(Error::denied(format!(
-                "Permission denied: node {} shall not be a manager",
+                "Permission denied: node {} does not have the manager role",
                 subject.node_id
             ))));
         }
@@ -96,7 +97,8 @@ impl Control for ControlService {
         let store = &self.manager.store;
         if generation != store.description().generation {
             return Err(status(Error::precondition(format!(
-                "this manager has yet to take up the swarm's store ({}); a release without `gantry swarm store` can't",
+                "the joining manager has not switched to the swarm's store ({}); this requires a release \
+                 with `gantry swarm store`",
                 store.description().url()
             ))));
         }
@@ -108,7 +110,7 @@ impl Control for ControlService {
     async fn leave_raft(&self, request: Request<Empty>) -> Result<Response<Empty>, Status> {
         let subject = self.admit(&request)?;
         if subject.node_id == *self.manager.store.id() {
-            return Err(status(Error::precondition("the leader hands over before it leaves")));
+            return Err(status(Error::precondition("the leader must transfer leadership before leaving")));
         }
         let _membership = self.manager.membership().await;
         if !self.manager.store.can_lose(&subject.node_id) {
@@ -116,8 +118,8 @@ impl Control for ControlService {
                 "can't remove member from the raft: this would result in a loss of quorum",
             )));
         }
-        // The same as a demotion. So the node can be removed from the list, and comes back with the role that
-        // the operator wants.
+        // Treat leaving as a demotion, so that the node can be removed or can rejoin with the role that the
+        // operator chooses.
         let demoted = self.manager.change_node(&subject.node_id, |node| {
             let change = node.spec.role == NodeRole::Manager;
             node.spec.role = NodeRole::Worker;
@@ -130,12 +132,12 @@ impl Control for ControlService {
 
     async fn standing(&self, request: Request<Empty>) -> Result<Response<Payload>, Status> {
         self.admit_peer(&request)?;
-        Ok(Response::new(Payload { data: status::json(&self.manager.store_status(), "the answer")? }))
+        Ok(Response::new(Payload { data: status::json(&self.manager.store_status(), "the response")? }))
     }
 
     async fn prepare(&self, request: Request<Payload>) -> Result<Response<Empty>, Status> {
         self.admit_peer(&request)?;
-        let step = status::parse(&request.get_ref().data, "a step of a move")?;
+        let step = status::parse(&request.get_ref().data, "a store move step")?;
         self.manager.take_step(step).await.map_err(status)?;
         Ok(Response::new(Empty {}))
     }

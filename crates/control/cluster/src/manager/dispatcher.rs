@@ -1,5 +1,5 @@
-//! The dispatcher sends each agent its assignment, and receives its heartbeats, reports and logs. It answers
-//! only on the leader.
+//! The dispatcher sends each agent its assignment and receives its heartbeats, reports and logs. Only the
+//! leader serves it.
 
 use super::Manager;
 use super::writes::commit;
@@ -32,36 +32,37 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Messages that may wait for a slow agent.
+/// Number of messages buffered for a slow agent.
 const BACKLOG: usize = 16;
-/// How often a change to a node is repeated if the node changed meanwhile.
+/// Maximum attempts at a node update that conflicts with concurrent writes.
 const MAX_ATTEMPTS: usize = 8;
 
-/// Enough for 20,000 volumes. The inventory is part of the node, and so of one entry of the log.
+/// Size limit of a volume inventory, enough for 20,000 volumes. The inventory is part of the node object and
+/// must fit in one log entry.
 const MAX_INVENTORY_BYTES: usize = 1 << 20;
 
-/// Answers agents.
+/// Implementation of the `Dispatcher` gRPC service.
 pub struct DispatcherService {
     manager: Manager,
 }
 
-/// An agent's request for a container outside services.
+/// An agent's network request for a standalone container.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AttachCall {
-    /// Attach it to a network.
+    /// Attaches the container to a network.
     Attach(AttachRequest),
-    /// Detach it.
+    /// Removes the given attachment task.
     Detach(TaskId),
 }
 
 impl DispatcherService {
-    /// The service of this manager.
+    /// Creates the service for `manager`.
     pub fn new(manager: Manager) -> Self {
         Self { manager }
     }
 
-    /// The caller must be a node of the cluster, and this manager must lead.
+    /// Checks that the caller is a cluster node and that this manager is the leader.
     fn admit<T>(&self, request: &Request<T>) -> Result<Subject, Status> {
         let subject = status::subject(request)?;
         self.manager.admit(&subject.node_id)?;
@@ -70,7 +71,7 @@ impl DispatcherService {
 }
 
 impl Manager {
-    /// Interval of the agents' heartbeats.
+    /// Returns the agent heartbeat interval.
     pub fn heartbeat(&self) -> Duration {
         let period =
             self.store.read().cluster().map_or(0, |record| record.cluster.spec.dispatcher.heartbeat_period);
@@ -81,14 +82,15 @@ impl Manager {
         self.timing.agent_heartbeat.unwrap_or(by_spec)
     }
 
-    /// Brings the assignments to the present state, and wakes the sessions that this concerns, or all of them.
+    /// Updates the assignments to the current state and wakes the affected sessions, or all sessions if
+    /// `is_for_all` is set.
     pub fn announce(&self, is_for_all: bool) {
         self.assignments.advance(&self.store.read(), |index, concerned| {
             self.sessions.announce(index, if is_for_all { AffectedNodes::All } else { concerned });
         });
     }
 
-    /// Changes a node in the store. `change` returns false if there is nothing to do.
+    /// Updates a node in the store, retrying on conflicts. `change` returns false to skip the write.
     pub async fn change_node(
         &self,
         id: &NodeId,
@@ -110,12 +112,13 @@ impl Manager {
     }
 
     async fn node_arrived(&self, subject: &Subject, request: &SessionRequest) -> Result<(), Status> {
-        let description: NodeDescription = status::parse(&request.description, "the description of a node")?;
+        let description: NodeDescription = status::parse(&request.description, "the node description")?;
         let (supported, needed) = (description.engine.feature_version, self.store.read().feature_version());
         if supported < needed {
             return Err(status::refusal(
                 Error::precondition(format!(
-                    "node {} supports feature version {supported}, but the cluster has {needed}: upgrade Gantry on that node",
+                    "node {} supports feature version {supported}, but the cluster has {needed}: upgrade \
+                     Gantry on that node",
                     description.hostname
                 )),
                 None,
@@ -137,7 +140,7 @@ impl Manager {
         .map_err(|e| self.refused(e))
     }
 
-    /// A node must be in the cluster, and this manager must lead.
+    /// Returns node `id` after checking that it is in the cluster and that this manager is the leader.
     fn admit(&self, id: &NodeId) -> Result<Arc<Node>, Status> {
         if !self.store.leads() {
             return Err(self.not_leading());
@@ -148,11 +151,11 @@ impl Manager {
         })
     }
 
-    /// Takes one heartbeat of a node.
+    /// Processes one heartbeat from a node.
     async fn beat(&self, id: &NodeId, beat: HeartbeatRequest) -> Result<HeartbeatReply, Status> {
         let node = self.admit(id)?;
         if !self.sessions.heard(id, &beat.session_id) {
-            return Err(status(Error::precondition("this session is not open here")));
+            return Err(status(Error::precondition("unknown session")));
         }
         if let Ok(time) = Timestamp::from_millisecond(beat.clock)
             && time != Timestamp::UNIX_EPOCH
@@ -163,10 +166,10 @@ impl Manager {
         self.sessions.record_silent(id, silent);
         self.sessions.applied(id, &beat.session_id, beat.applied);
         if !beat.loads.is_empty() {
-            let loads = status::parse(&beat.loads, "the requests at a node")?;
+            let loads = status::parse(&beat.loads, "the node's load report")?;
             self.sessions.record_loads(id, loads);
         }
-        let paths: Vec<PathProblem> = status::parse(&beat.paths, "the paths of a node")?;
+        let paths: Vec<PathProblem> = status::parse(&beat.paths, "the node's connectivity report")?;
         if node.paths != paths || node.status.state != NodeState::Ready {
             for trouble in paths.iter().filter(|trouble| !node.paths.contains(trouble)) {
                 tracing::warn!(node = %id, peer = %trouble.peer, "{}", trouble.detail);
@@ -178,7 +181,7 @@ impl Manager {
                 node.status.message = String::new();
                 !same
             });
-            // This is rare, and every open stream would have room for it.
+            // Box this rarely used future so that it does not enlarge every open heartbeat stream.
             Box::pin(changed).await.map_err(|e| self.refused(e))?;
         }
         let heartbeat_millis = u64::try_from(self.heartbeat().as_millis()).unwrap_or(u64::MAX);
@@ -193,20 +196,20 @@ impl Manager {
     }
 }
 
-/// What a node already learned in its session.
+/// The state already sent to a node in its session.
 #[derive(Default)]
 struct SentState {
     revision: Option<Revision>,
     assignment: Option<Assignment>,
     managers: Vec<KnownManager>,
     role: String,
-    /// Indexes of the messages that told a serving task to stop, as long as the node does not know that all
-    /// nodes have applied them.
+    /// Indexes of messages that asked a running task to stop. Each is kept until the node is notified that
+    /// all nodes have applied it.
     stops: Vec<u64>,
 }
 
 impl SentState {
-    /// Adds the changes of a node's assignment to a message. Returns whether there are any.
+    /// Adds assignment changes to `message` and returns whether there were any.
     fn take_assignment(
         &mut self,
         message: &mut SessionMessage,
@@ -220,7 +223,7 @@ impl SentState {
             _ if news => message.assignment = json_of(&new),
             _ => {}
         }
-        // Later messages count too. A node that gets two messages in a row follows the second, and waits for
+        // Track later messages too: a node that receives two in a row applies only the second and waits for
         // its index.
         if news && new.tasks.iter().any(|task| stops_serving(task)) {
             self.stops.push(message.index);
@@ -229,7 +232,7 @@ impl SentState {
         news
     }
 
-    /// Adds changes of the managers and of the node's role. Returns whether there are any.
+    /// Adds the manager list and node role to `message` and returns whether either changed.
     fn take_managers_and_role(
         &mut self,
         message: &mut SessionMessage,
@@ -243,7 +246,8 @@ impl SentState {
         news
     }
 
-    /// Adds the index that all nodes have reached, if the node waits for it. Returns whether it does.
+    /// Adds the index that all nodes have applied if this node is waiting for it. Returns whether it was
+    /// added.
     fn take_settled(&mut self, message: &mut SessionMessage, settled: u64) -> bool {
         let before = self.stops.len();
         self.stops.retain(|index| *index > settled);
@@ -255,10 +259,11 @@ impl SentState {
     }
 }
 
-/// This cannot fail, because the same objects were already written to the log as JSON.
+/// Serializes `value`. This should not fail, because the same objects were already written to the log as
+/// JSON.
 fn json_of(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_else(|error| {
-        tracing::error!(%error, "assignment cannot be written");
+        tracing::error!(%error, "failed to encode an assignment");
         Vec::new()
     })
 }
@@ -271,7 +276,7 @@ struct SessionTask {
     takes_changes: bool,
     sender: super::sessions::SessionSender,
     end: CancellationToken,
-    /// Says that there may be news for the node.
+    /// Signaled when the node may have updates.
     notify: Arc<Notify>,
 }
 
@@ -283,8 +288,9 @@ impl SessionTask {
         let mut told = SentState::default();
         let mut for_others = Some(sender.clone());
         loop {
-            // One session at a time, and others run in between. Otherwise a change for all nodes would put seconds of work
-            // before the next heartbeat and the next message of the store. News that come meanwhile are sent together.
+            // Build one session's message at a time and yield in between. Otherwise a cluster-wide change
+            // would delay heartbeats and store traffic by seconds. Updates that arrive while waiting are
+            // coalesced.
             let turn = manager.dispatch_lock.lock().await;
             let reached = *settled.borrow_and_update();
             let Some(message) = self.next_message(&mut told, reached) else { break };
@@ -312,7 +318,8 @@ impl SessionTask {
         manager.sessions.close(node, session);
     }
 
-    /// What the node does not know yet. The outer `None` means that the node no longer exists, or that the term is over.
+    /// Builds the node's next message, or `Some(None)` if it is up to date. Returns `None` if the node was
+    /// removed or the term has ended.
     fn next_message(&self, told: &mut SentState, settled: u64) -> Option<Option<SessionMessage>> {
         let manager = &self.manager;
         let (state, assignment) = manager.assignments.for_node(&self.node, told.revision.as_ref())?;
@@ -328,7 +335,7 @@ impl SessionTask {
             told.revision = Some(revision);
             news = told.take_assignment(&mut message, new, self.takes_changes);
         }
-        // A node with an older version does not report what it has applied.
+        // Nodes on older releases do not report their applied index.
         manager.sessions.looked(&self.node, &self.session, message.index, news && self.takes_changes);
         let members = manager.store.members().into_iter();
         let managers =
@@ -339,7 +346,7 @@ impl SessionTask {
     }
 }
 
-/// Waits until all nodes have reached an index; for ever if there is none.
+/// Waits until all nodes have applied `index`. Never returns if it is `None`.
 async fn wait_for_index(settled: &mut watch::Receiver<u64>, index: Option<&u64>) {
     match index {
         Some(index) => drop(settled.wait_for(|settled| settled >= index).await),
@@ -357,8 +364,8 @@ impl Dispatcher for DispatcherService {
         request: Request<SessionRequest>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let subject = self.admit(&request)?;
-        // A new leader may not have applied the last tasks that the old one gave out. A node that is told an assignment without them
-        // removes them, and then runs them a second time.
+        // A new leader may not have applied the previous leader's last task assignments. A node given an
+        // assignment without those tasks would remove them and then run them again.
         self.manager.store.confirm().await.map_err(status)?;
         self.manager.sessions.expect(&subject.node_id);
         self.manager.node_arrived(&subject, request.get_ref()).await?;
@@ -401,7 +408,7 @@ impl Dispatcher for DispatcherService {
     async fn update_status(&self, request: Request<StatusRequest>) -> Result<Response<Empty>, Status> {
         let subject = self.admit(&request)?;
         let updates: Vec<(TaskId, TaskStatus)> =
-            status::parse(&request.get_ref().updates, "the reports of a node")?;
+            status::parse(&request.get_ref().updates, "the node's status reports")?;
         let state = self.manager.store.read();
         let changes: Vec<Change> = updates
             .into_iter()
@@ -429,7 +436,7 @@ impl Dispatcher for DispatcherService {
                 },
             };
             let Some(part) = part else {
-                // An empty group says that nothing is missing; see `logs::pass_on`.
+                // An empty batch marks the logs as complete; see `logs::pass_on`.
                 if let Some(reader) = &reader {
                     let _ = reader.send(Vec::new()).await;
                 }
@@ -438,7 +445,7 @@ impl Dispatcher for DispatcherService {
             if reader.is_none() {
                 name.clone_from(&part.subscription);
                 reader = self.manager.sessions.reader(&name, &subject.node_id);
-                // Without this sender in the hub, the reader's stream ends when this node has sent
+                // Drop the registered sender so that the client's stream ends once this node has sent
                 // everything.
                 self.manager.sessions.unsubscribe(&name);
             }
@@ -457,31 +464,31 @@ impl Dispatcher for DispatcherService {
 
     async fn attach(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         let subject = self.admit(&request)?;
-        let write = match status::parse(&request.get_ref().data, "the request for a network")? {
+        let write = match status::parse(&request.get_ref().data, "the network attachment request")? {
             AttachCall::Attach(attach) => Write::Attach(AttachRequest { node: subject.node_id, ..attach }),
             AttachCall::Detach(task) => Write::Detach { node: subject.node_id, task },
         };
         let outcome = self.manager.execute(write).await.map_err(status)?;
         let reply = outcome.reply.map_err(status)?;
-        Ok(Response::new(Payload { data: status::json(&reply, "the answer")? }))
+        Ok(Response::new(Payload { data: status::json(&reply, "the response")? }))
     }
 
     async fn past_runs(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         self.admit(&request)?;
-        let mut runs: Vec<RunId> = status::parse(&request.get_ref().data, "the runs of a node")?;
+        let mut runs: Vec<RunId> = status::parse(&request.get_ref().data, "the node's run list")?;
         // A new leader may not have applied the newest runs yet.
         self.manager.store.confirm().await.map_err(status)?;
         let state = self.manager.store.read();
         runs.retain(|run| state.run(run).is_none());
-        Ok(Response::new(Payload { data: status::json(&runs, "the answer")? }))
+        Ok(Response::new(Payload { data: status::json(&runs, "the response")? }))
     }
 
     async fn report_volumes(&self, request: Request<Payload>) -> Result<Response<Empty>, Status> {
         let subject = self.admit(&request)?;
-        let volumes: Inventory = status::parse(&request.get_ref().data, "the volumes of a node")?;
+        let volumes: Inventory = status::parse(&request.get_ref().data, "the node's volume inventory")?;
         if request.get_ref().data.len() > MAX_INVENTORY_BYTES {
             return Err(status(Error::precondition(format!(
-                "the list of a node's volumes is longer than {MAX_INVENTORY_BYTES} bytes"
+                "the node's volume inventory exceeds {MAX_INVENTORY_BYTES} bytes"
             ))));
         }
         let volumes = Some(volumes.into());
@@ -497,18 +504,18 @@ impl Dispatcher for DispatcherService {
         self.manager.store.confirm().await.map_err(status)?;
         let users =
             commit(&self.manager, |state| Ok(usage::release_volumes(state, &node, &names, scope))).await;
-        Ok(Response::new(Payload { data: status::json(&users.map_err(status)?, "the answer")? }))
+        Ok(Response::new(Payload { data: status::json(&users.map_err(status)?, "the response")? }))
     }
 
     async fn list_silences(&self, request: Request<Empty>) -> Result<Response<Payload>, Status> {
         self.admit(&request)?;
         let silences = gantry_planner::silence::all(&self.manager.store.read());
-        Ok(Response::new(Payload { data: status::json(&silences, "the answer")? }))
+        Ok(Response::new(Payload { data: status::json(&silences, "the response")? }))
     }
 
     async fn report_volume_move(&self, request: Request<Payload>) -> Result<Response<Empty>, Status> {
         let node = self.admit(&request)?.node_id;
-        let report: MoveReport = status::parse(&request.get_ref().data, "the report of a move")?;
+        let report: MoveReport = status::parse(&request.get_ref().data, "the volume move report")?;
         // A new leader may not have applied the phase that the report belongs to, and would ignore it.
         self.manager.store.confirm().await.map_err(status)?;
         let written =

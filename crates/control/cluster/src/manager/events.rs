@@ -1,5 +1,4 @@
-//! Events of the cluster for `docker events`: created, updated and removed objects. Each manager finds them
-//! itself, by comparing one state with the next.
+//! Cluster events for `docker events`. Each manager derives them locally by diffing consecutive states.
 
 use super::Manager;
 use crate::request::Request;
@@ -16,22 +15,22 @@ use tokio::sync::broadcast;
 /// How many events a slow reader may fall behind.
 pub const BACKLOG: usize = 1024;
 
-/// A change to an object of the cluster.
+/// A change to a cluster object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterEvent {
-    /// `service`, `node`, `network`, `secret`, `config`, `job`, or the kind of a resource.
+    /// Object type: `service`, `node`, `network`, `secret`, `config`, `job` or a resource kind.
     pub kind: &'static str,
-    /// `create`, `update`, `remove`, or the new state of a job's run.
+    /// Event action: `create`, `update`, `remove` or the new state of a job run.
     pub action: &'static str,
-    /// Its id; the name for a resource.
+    /// Object ID, or the name for a resource.
     pub id: String,
-    /// Its name.
+    /// Object name.
     pub name: String,
-    /// What an update changed, by names such as `replicas.old` and `replicas.new`.
+    /// Attributes describing an update, with keys such as `replicas.old` and `replicas.new`.
     pub changes: Vec<(String, String)>,
 }
 
-/// Sends events to the readers until the manager stops.
+/// Publishes events to subscribers until the manager stops.
 pub async fn run(manager: Manager, sender: broadcast::Sender<ClusterEvent>) {
     let stopped = manager.stopped();
     tokio::select! {
@@ -43,8 +42,8 @@ pub async fn run(manager: Manager, sender: broadcast::Sender<ClusterEvent>) {
     loop {
         changes.borrow_and_update();
         let state = manager.store.read();
-        // Without readers nothing is compared. The first state has nothing to be compared with: what a new
-        // manager learns is not an event.
+        // Skip diffing when there are no subscribers. The first state is only a baseline, so a new manager
+        // emits no events for existing objects.
         if sender.receiver_count() == 0 || state.cluster().is_none() {
             old = None;
         } else if let Some(before) = old.replace(Arc::clone(&state)) {
@@ -54,21 +53,21 @@ pub async fn run(manager: Manager, sender: broadcast::Sender<ClusterEvent>) {
         }
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            // If a reader subscribes while nothing changes, there must be a state for later comparisons.
+            // Poll so that a baseline is captured for a subscriber that arrives while the store is idle.
             () = tokio::time::sleep(manager.timing.debounce), if old.is_none() => {}
             () = stopped.cancelled() => return,
         }
     }
 }
 
-/// A new manager reads the whole log first. What is in it is no news.
+/// Waits until this manager has caught up, so that log replay produces no events.
 async fn until_current(manager: &Manager) {
     while manager.write(Request::Read).await.is_err() {
         tokio::time::sleep(manager.timing.debounce).await;
     }
 }
 
-/// The events between two states. The cost depends only on the number of changes.
+/// Returns the events between two states, in time proportional to the number of changes.
 fn compare(old: &State, new: &State) -> Vec<ClusterEvent> {
     let mut events = Events::default();
     events.add("network", new.networks().changes(old.networks()), |n| &n.network.spec.name, |_, _| None);
@@ -86,7 +85,7 @@ fn compare(old: &State, new: &State) -> Vec<ClusterEvent> {
     events.0
 }
 
-/// A run that has reached another state.
+/// Returns an event if a run changed state.
 fn run_event(Changed { before, now }: Changed<'_, Run>) -> Option<ClusterEvent> {
     let run = now.filter(|run| before.is_none_or(|before| before.state != run.state))?;
     let reason = (!run.reason.is_empty()).then(|| ("reason".to_owned(), run.reason.clone()));
@@ -100,7 +99,7 @@ fn run_event(Changed { before, now }: Changed<'_, Run>) -> Option<ClusterEvent> 
     })
 }
 
-/// A new status is not an event.
+/// Detects spec and label changes. Status updates produce no event.
 fn resource_changes(old: &StoredResource, new: &StoredResource) -> Option<Differences> {
     (old.raw.spec != new.raw.spec || old.raw.metadata.labels != new.raw.metadata.labels)
         .then(Differences::default)
@@ -131,7 +130,7 @@ fn service_changes(old: &Service, new: &Service) -> Option<Differences> {
     (old.updated_at != new.updated_at || !changes.0.is_empty()).then_some(changes)
 }
 
-/// What an update changed, by names such as `replicas.old` and `replicas.new`.
+/// Attributes describing an update, with keys such as `replicas.old` and `replicas.new`.
 #[derive(Default)]
 struct Differences(Vec<(String, String)>);
 
@@ -149,7 +148,8 @@ impl Differences {
 struct Events(Vec<ClusterEvent>);
 
 impl Events {
-    /// `update` gives what an update changed; `None`: nothing that anybody need know.
+    /// Adds an event for each change. `update` returns an update's attributes, or `None` to suppress the
+    /// event.
     fn add<T: Keyed>(
         &mut self,
         kind: &'static str,

@@ -1,5 +1,5 @@
-//! Certificates: the CA's certificate for everyone, a first certificate in return for a join token, and
-//! renewed ones for nodes.
+//! The certificate service: serves the CA certificate, issues node certificates in exchange for a join token,
+//! and renews them.
 
 use super::Manager;
 use crate::backend::ProposeError;
@@ -18,16 +18,16 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tonic::{Request, Response, Status};
 
-/// Lifetime of a certificate if the cluster's specification names none: 90 days.
+/// Certificate lifetime used if the swarm spec sets none.
 const DEFAULT_CERT_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
 
-/// Answers requests for certificates.
+/// Implementation of the `Identity` gRPC service.
 pub struct IdentityService {
     manager: Manager,
 }
 
 impl IdentityService {
-    /// The service of this manager.
+    /// Creates the service for `manager`.
     pub fn new(manager: Manager) -> Self {
         Self { manager }
     }
@@ -53,7 +53,7 @@ impl IdentityService {
         let certificate_pem =
             authority.sign(csr, node, role, &record.cluster.id, now, life).map_err(|e| {
                 status(Error::invalid(format!(
-                    "sign the certificate of node {node}: {}",
+                    "failed to issue a certificate for node {node}: {}",
                     crate::error::chain(&e)
                 )))
             })?;
@@ -66,7 +66,7 @@ impl IdentityService {
     }
 }
 
-/// A node that was just admitted. It describes itself in its first session.
+/// Builds the object for a newly admitted node. Its description is filled in by its first session.
 pub fn new_node(id: NodeId, role: NodeRole, availability: Availability) -> Node {
     Node {
         id,
@@ -92,15 +92,16 @@ impl Identity for IdentityService {
         let request = request.into_inner();
         let record = self.cluster()?;
         let role = token::role_of(&request.token, &record.secrets.join_tokens).ok_or_else(|| {
-            tracing::warn!(?caller, "a node with an invalid join token was turned away");
+            tracing::warn!(?caller, "rejected a node with an invalid join token");
             status(Error::denied("A valid join token is necessary to join this cluster"))
         })?;
         let availability = match request.availability.as_str() {
             "" => Availability::default(),
             word => word.parse().map_err(|e: UnknownVariant| status(Error::invalid(e.to_string())))?,
         };
-        let id = NodeId::from_random(random().map_err(|e| status(Error::from_cause("make a node id", &e)))?);
-        // This comes first, because a request that cannot be signed must not leave a node behind.
+        let id =
+            NodeId::from_random(random().map_err(|e| status(Error::from_cause("generate a node ID", &e)))?);
+        // Sign first, so that an invalid CSR does not leave a node object behind.
         let reply = self.sign(&record, &request.csr_pem, &id, role)?;
         self.manager.sessions.expect(&id);
         let change = Change::create(Object::Node(Box::new(new_node(id.clone(), role, availability))));

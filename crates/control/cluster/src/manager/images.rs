@@ -1,5 +1,5 @@
-//! Hands images of this node to other nodes. An application's images are built on one node and run on many. Also
-//! tells nodes which of their images they should keep.
+//! Serves this node's images to other nodes, since application images are built on one node and run on many.
+//! Also reports which of a node's images are still needed.
 
 use super::Manager;
 use crate::error::Error;
@@ -13,14 +13,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
-/// Answers requests for images.
+/// Implementation of the `Images` gRPC service.
 pub struct ImagesService {
     manager: Manager,
     executor: Arc<dyn Executor>,
 }
 
 impl ImagesService {
-    /// The service over the images of this node.
+    /// Creates a service that exports images through `executor`.
     pub fn new(manager: Manager, executor: Arc<dyn Executor>) -> Self {
         Self { manager, executor }
     }
@@ -45,7 +45,7 @@ impl Images for ImagesService {
 
     async fn needed(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         let node = status::subject(&request)?.node_id;
-        let failed = |error: serde_json::Error| status(Error::from_cause("tell what services need", &error));
+        let failed = |error: serde_json::Error| status(Error::from_cause("handle the usage query", &error));
         let names = crate::json::from_slice(&request.get_ref().data).map_err(failed)?;
         let state = self.manager.current_state().await.map_err(status)?;
         let data = serde_json::to_vec(&usage::all(&state, &node, &names)).map_err(failed)?;

@@ -20,34 +20,35 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Messages that may wait for a slow reader.
+/// Number of message batches buffered for a slow client.
 const BACKLOG: usize = 64;
-/// How soon a node or a leader that gave no answer is asked again.
+/// Delay before retrying an unresponsive node or leader.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// How long a reader waits for the next leader.
+/// How long a followed log stream waits for a new leader.
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A reader's request for logs.
+/// A client's request for logs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct LogRequest {
-    /// Read all tasks of these services.
+    /// Services whose tasks to read.
     pub services: Vec<ServiceId>,
-    /// Read these tasks.
+    /// Individual tasks to read.
     pub tasks: Vec<TaskId>,
-    /// Read the attempts of this run instead.
+    /// Run whose attempts to read. Overrides `services` and `tasks`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<RunId>,
-    /// The names of its shards to read; empty means all.
+    /// Names of the run's shards to read; empty means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shards: Vec<String>,
-    /// Which output to read.
+    /// Stream, time range and follow options.
     pub options: LogOptions,
-    /// What the reader already has.
+    /// Positions from which to resume.
     #[serde(default, skip_serializing_if = "LogCursors::is_empty")]
     pub marks: LogCursors,
 }
 
-/// The last output that a reader has of each task: its time, and how many messages have this time.
+/// Per-task resume positions: the timestamp of the last delivered message and the number of messages
+/// delivered with that timestamp.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct LogCursors(BTreeMap<TaskId, (Timestamp, u64)>);
 
@@ -66,19 +67,19 @@ impl LogCursors {
     }
 }
 
-/// The leader's request to a node.
+/// The leader's request for logs from one node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NodeLogRequest {
-    /// The name under which the node answers.
+    /// Subscription ID that the node includes in its response.
     pub subscription: String,
-    /// The tasks.
+    /// Tasks whose logs to send.
     pub tasks: Vec<Task>,
-    /// Which output to read.
+    /// Stream, time range and follow options.
     pub options: LogOptions,
 }
 
 impl LogRequest {
-    /// The tasks to read, without those that were asked for already.
+    /// Returns the matching tasks that are not in `asked`.
     fn open_tasks(&self, state: &State, asked: &BTreeSet<TaskId>) -> Vec<Task> {
         let is_new = |task: &Task| !asked.contains(&task.id);
         match &self.run {
@@ -97,7 +98,7 @@ impl LogRequest {
         }
     }
 
-    /// Whether no more output can come.
+    /// Returns whether the requested run has finished or been removed, so that no more output can appear.
     fn is_over(&self, state: &State) -> bool {
         self.run.as_ref().is_some_and(|run| state.run(run).is_none_or(|run| run.state.has_ended()))
     }
@@ -112,7 +113,8 @@ impl LogRequest {
 }
 
 impl Manager {
-    /// Logs of tasks on any node, through the leader. With `follow`, they go on when another manager leads.
+    /// Streams task logs from any node through the leader. With `follow`, the stream resumes after a leader
+    /// change.
     pub async fn logs(&self, request: LogRequest) -> Result<LogMessages> {
         let messages = self.logs_of_leader(&request).await?;
         if !request.options.follow {
@@ -138,18 +140,18 @@ impl Manager {
         })))
     }
 
-    /// Asks until a leader answers.
+    /// Retries the request until a leader responds or the timeout expires.
     async fn logs_of_next_leader(&self, request: &LogRequest) -> Result<LogMessages> {
         let (stopped, began) = (self.stopped(), Instant::now());
         loop {
             tokio::select! {
                 () = tokio::time::sleep(RETRY_DELAY) => {}
-                () = stopped.cancelled() => return Err(Error::unavailable("the logs end, because this manager stops")),
+                () = stopped.cancelled() => return Err(Error::unavailable("log stream closed: this manager is shutting down")),
             }
             match self.logs_of_leader(request).await {
                 Err(error) if began.elapsed() > LEADER_WAIT_TIMEOUT => {
                     return Err(Error::unavailable(format!(
-                        "the logs end, because no leader answers: {error}"
+                        "log stream closed: no leader is available: {error}"
                     )));
                 }
                 Err(_) => {}
@@ -163,7 +165,7 @@ impl Manager {
         if leader.node_id == *self.store.id() {
             return Ok(Box::pin(self.gather(request.clone()).map(Ok)));
         }
-        let operation = "ask the leader for logs";
+        let operation = "request logs from the leader";
         let channel = self
             .dialer
             .channel(&leader.addr, &Callee::Node(leader.node_id))
@@ -187,7 +189,7 @@ impl Manager {
         Ok(Box::pin(messages))
     }
 
-    /// Logs that this leader collects.
+    /// Collects logs from the nodes. Leader only.
     pub fn gather(
         &self,
         request: LogRequest,
@@ -198,9 +200,10 @@ impl Manager {
     }
 }
 
-/// Sends the request to every node with matching tasks; with `follow`, also to nodes that get such tasks later, and
-/// again to nodes whose answer broke off. The reader's stream ends when the last node is done, or when this manager no
-/// longer leads.
+/// Requests logs from every node with matching tasks.
+///
+/// With `follow`, also covers tasks that start later and retries interrupted streams. The output ends when
+/// the last node is done or this manager loses leadership.
 async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Sender<Vec<LogMessage>>) {
     let mut changes = manager.store.watch();
     let mut asked: BTreeSet<TaskId> = BTreeSet::new();
@@ -225,7 +228,7 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
                     asked.extend(ids.iter().map(|(id, _)| id.clone()));
                     answers.spawn(pass_on(messages, node, ids, request.marks.clone(), sender.clone()));
                 }
-                // It is asked again when it is back.
+                // The request is retried when the node reconnects.
                 Err(error) if request.options.follow => {
                     tracing::debug!(%node, %error, "no logs from a node yet")
                 }
@@ -235,7 +238,7 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
         if !request.options.follow {
             while let Some(answer) = answers.join_next().await {
                 if let Ok(NodeOutcome { node, tasks, is_whole: false, .. }) = answer {
-                    drop(sender.send(missing(&state, &node, tasks, "the node does not answer")).await);
+                    drop(sender.send(missing(&state, &node, tasks, "the node is not responding")).await);
                 }
             }
             return;
@@ -268,7 +271,7 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
     }
 }
 
-/// Tells a reader that the logs of tasks can't be had, so that they are not taken for empty.
+/// Builds error entries for tasks whose logs are unavailable, so that the logs are not mistaken for empty.
 fn missing(state: &State, node: &NodeId, tasks: Vec<(TaskId, TaskState)>, reason: &str) -> Vec<LogMessage> {
     let name = state.node(node).map_or(node.as_str(), |node| &node.description.hostname);
     let note = |(task_id, _)| LogMessage {
@@ -277,22 +280,22 @@ fn missing(state: &State, node: &NodeId, tasks: Vec<(TaskId, TaskState)>, reason
         task_id,
         time: Timestamp::now(),
         source: LogSource::Stderr,
-        data: format!("gantry: read the log on {name}: {reason}\n").into(),
+        data: format!("gantry: failed to read the log on {name}: {reason}\n").into(),
     };
     tasks.into_iter().map(note).collect()
 }
 
-/// What came of a node's answer.
+/// Result of streaming logs from one node.
 struct NodeOutcome {
     node: NodeId,
-    /// Each with the state that it had when the node was asked.
+    /// The requested tasks and their states at the time of the request.
     tasks: Vec<(TaskId, TaskState)>,
     marks: LogCursors,
-    /// The node has sent everything, and the answer did not break off.
+    /// Whether the node's stream completed without interruption.
     is_whole: bool,
 }
 
-/// Passes a node's answer on to the reader, without what the reader already has.
+/// Forwards a node's logs to the client, skipping messages that were already delivered.
 async fn pass_on(
     mut messages: mpsc::Receiver<Vec<LogMessage>>,
     node: NodeId,
@@ -324,7 +327,7 @@ async fn pass_on(
     NodeOutcome { node, tasks, marks, is_whole }
 }
 
-/// Asks a node for the logs of its tasks. If the reader has some of them, `since` is the time of the last.
+/// Requests task logs from a node. When resuming, `since` is the timestamp of the last delivered message.
 async fn ask_node(
     manager: &Manager,
     options: &LogOptions,
@@ -334,23 +337,24 @@ async fn ask_node(
 ) -> Result<mpsc::Receiver<Vec<LogMessage>>> {
     let session =
         manager.sessions.sender(node).ok_or_else(|| Error::unavailable("the node is not connected"))?;
-    let name = crate::identity::random::<17>().map_err(|e| Error::from_cause("name a subscription", &e))?;
+    let name =
+        crate::identity::random::<17>().map_err(|e| Error::from_cause("generate a subscription ID", &e))?;
     let subscription = TaskId::from_random(name).to_string();
     let mut options = options.clone();
     if since.is_some() {
         (options.since, options.tail) = (since, None);
     }
     let order = NodeLogRequest { subscription: subscription.clone(), tasks, options };
-    let logs = serde_json::to_vec(&order).map_err(|e| Error::from_cause("ask for logs", &e))?;
+    let logs = serde_json::to_vec(&order).map_err(|e| Error::from_cause("encode the log request", &e))?;
     let (sender, messages) = mpsc::channel(1);
     manager.sessions.subscribe(subscription.clone(), node.clone(), sender);
     let message = SessionMessage { logs, ..SessionMessage::default() };
     let sent = tokio::time::timeout(Duration::from_secs(2), session.send(Ok(message))).await;
     if !matches!(sent, Ok(Ok(()))) {
         manager.sessions.unsubscribe(&subscription);
-        return Err(Error::unavailable("the node does not take messages"));
+        return Err(Error::unavailable("the node is not accepting messages"));
     }
-    // A node that never answers must not keep the reader waiting.
+    // Expire the subscription so that an unresponsive node cannot block the client.
     let sessions = std::sync::Arc::clone(&manager.sessions);
     gantry_task::spawn(async move {
         tokio::time::sleep(Duration::from_secs(10)).await;

@@ -1,5 +1,5 @@
-//! Answers Raft's calls from other managers. A node that was removed is refused, although its certificate is
-//! still valid.
+//! Serves Raft RPCs from other managers. Removed nodes are rejected even though their certificates have not
+//! expired.
 
 use super::Manager;
 use crate::error::Error;
@@ -17,41 +17,42 @@ use tonic::{Request, Response, Status, Streaming};
 /// Largest accepted snapshot, compressed.
 const MAX_SNAPSHOT_BYTES: usize = 2 << 30;
 
-/// Answers Raft's calls from other managers.
+/// Implementation of the `Raft` gRPC service.
 pub struct RaftService {
     manager: Manager,
 }
 
 impl RaftService {
-    /// The service of this manager.
+    /// Creates the service for `manager`.
     pub fn new(manager: Manager) -> Self {
         Self { manager }
     }
 
-    /// The caller must be a manager according to its certificate, and must not have been removed from the
-    /// cluster. Whether it *still* is a manager cannot be checked here: this node's state may lag behind, and
-    /// it would refuse the leader that could update it.
+    /// Checks that the caller has a manager certificate and has not been removed from the cluster.
+    ///
+    /// The caller's current role is not checked: with stale state, this node could reject the very leader
+    /// that would update it.
     fn admit<T>(&self, request: &Request<T>) -> Result<&Embedded, Status> {
         let subject = status::manager(request)?;
         if self.manager.is_revoked(&subject.node_id) {
             let text = format!("Permission denied: node {} was removed from this swarm", subject.node_id);
             return Err(status::status(Error::denied(text)));
         }
-        // The logs of two generations have nothing in common, whatever their terms say.
+        // Logs from different generations are unrelated, regardless of their terms.
         let generation =
             request.metadata().get(GENERATION_HEADER).and_then(|text| text.to_str().ok()?.parse().ok());
         let store = &self.manager.store;
         let embedded = store.embedded().filter(|_| generation.unwrap_or(0) == store.description().generation);
         embedded.ok_or_else(|| {
-            status::status(Error::unavailable("this manager has another store than the caller"))
+            status::status(Error::unavailable("this manager uses a different store than the caller"))
         })
     }
 
-    /// The same for calls that only a member with its complete log may answer.
+    /// Authorizes like [`Self::admit`] for RPCs that only a member with a complete log may serve.
     fn admit_to_vote<T>(&self, request: &Request<T>) -> Result<&Embedded, Status> {
         let store = self.admit(request)?;
         if store.rejoin_guard().is_waiting() {
-            let text = "this manager has not read yet that it was added, and does not vote";
+            let text = "this manager cannot vote until its membership appears in its log";
             return Err(status::status(Error::unavailable(text)));
         }
         Ok(store)
@@ -62,14 +63,14 @@ fn answer<T: Serialize, E: std::error::Error + 'static>(
     result: Result<T, E>,
 ) -> Result<Response<Payload>, Status> {
     let value = result.map_err(|e| status::status(Error::from_cause("Raft", &e)))?;
-    Ok(Response::new(Payload { data: status::json(&value, "Raft's answer")? }))
+    Ok(Response::new(Payload { data: status::json(&value, "the Raft response")? }))
 }
 
 #[tonic::async_trait]
 impl Raft for RaftService {
     async fn append(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         let store = self.admit(&request)?;
-        let rpc = status::parse(&request.get_ref().data, "Raft's entries")?;
+        let rpc = status::parse(&request.get_ref().data, "the Raft append request")?;
         let appended = store.raft().append_entries(rpc).await.map(AppendResponse::from);
         if appended.as_ref().is_ok_and(|reply| !matches!(reply, AppendResponse::HigherVote(_))) {
             store.heard_leader();
@@ -79,19 +80,19 @@ impl Raft for RaftService {
 
     async fn vote(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         let store = self.admit_to_vote(&request)?;
-        let rpc = status::parse(&request.get_ref().data, "Raft's request for a vote")?;
+        let rpc = status::parse(&request.get_ref().data, "the Raft vote request")?;
         answer(store.raft().vote(rpc).await)
     }
 
     async fn pre_vote(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         let store = self.admit_to_vote(&request)?;
-        let rpc = status::parse(&request.get_ref().data, "Raft's request for a pre-vote")?;
+        let rpc = status::parse(&request.get_ref().data, "the Raft pre-vote request")?;
         answer(store.raft().pre_vote(rpc).await)
     }
 
     async fn transfer_leader(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         let store = self.admit_to_vote(&request)?;
-        let rpc = status::parse(&request.get_ref().data, "Raft's transfer of leadership")?;
+        let rpc = status::parse(&request.get_ref().data, "the Raft leadership transfer request")?;
         answer(store.raft().handle_transfer_leader(rpc).await)
     }
 
@@ -99,8 +100,8 @@ impl Raft for RaftService {
         let store = self.admit(&request)?;
         let mut parts = request.into_inner();
         let head =
-            parts.message().await?.ok_or_else(|| Status::invalid_argument("a snapshot without a head"))?;
-        let head: SnapshotHead = status::parse(&head.data, "the head of a snapshot")?;
+            parts.message().await?.ok_or_else(|| Status::invalid_argument("missing snapshot header"))?;
+        let head: SnapshotHead = status::parse(&head.data, "the snapshot header")?;
         let mut body = BytesMut::new();
         while let Some(part) = parts.message().await? {
             if body.len() + part.data.len() > MAX_SNAPSHOT_BYTES {

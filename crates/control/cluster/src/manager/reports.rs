@@ -1,29 +1,30 @@
-//! Writes the agents' reports. Those that come while a batch is on its way go into the next one together. So the number of
-//! batches depends on the speed of the store, and not on the number of nodes.
+//! Group commit for agent reports. Reports that arrive while a batch is in flight go into the next one, so
+//! the batch rate depends on store latency rather than on the number of nodes.
 
 use crate::backend::ProposeError;
 use crate::store::Store;
 use gantry_planner::Change;
 use tokio::sync::{mpsc, oneshot};
 
-/// A batch takes no more reports once it has so many changes.
+/// Number of changes at which a batch stops accepting reports.
 const MAX_BATCH_CHANGES: usize = 2000;
 
-/// The changes of one report, and who waits for them.
+/// A report's changes and the channel for its result.
 type Report = (Vec<Change>, oneshot::Sender<Result<(), ProposeError>>);
 
-/// The way to the writer. Each agent has one report on its way at a time.
+/// Handle to the report writer. Each agent has at most one report in flight.
 #[derive(Clone)]
 pub struct Reports(mpsc::UnboundedSender<Report>);
 
 impl Reports {
-    /// Also returns the writer, which has to be run.
+    /// Returns the handle and the writer future, which the caller must spawn.
     pub fn new(store: Store) -> (Self, impl Future<Output = ()>) {
         let (sender, waiting) = mpsc::unbounded_channel();
         (Self(sender), write_all(store, waiting))
     }
 
-    /// Writes the statuses of tasks. The store never refuses those, so no report can spoil the others of its batch.
+    /// Commits task statuses. The store never rejects status changes, so one report cannot fail the rest of
+    /// its batch.
     pub async fn write(&self, statuses: Vec<Change>) -> Result<(), ProposeError> {
         let (answer, answered) = oneshot::channel();
         self.0.send((statuses, answer)).map_err(|_| ProposeError::NoLeader)?;

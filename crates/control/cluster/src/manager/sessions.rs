@@ -1,5 +1,4 @@
-//! The hub: the agents' sessions with the leader, and the readers of logs. It is empty on managers that do
-//! not lead.
+//! The leader's registry of agent sessions and log subscriptions. It is empty on followers.
 
 use crate::executor::LogMessage;
 use crate::proto::SessionMessage;
@@ -20,62 +19,62 @@ pub type SessionSender = mpsc::Sender<Result<SessionMessage, Status>>;
 /// Sends log messages to their reader.
 pub type LogSender = mpsc::Sender<Vec<LogMessage>>;
 
-/// All sessions.
+/// Registry of all agent sessions.
 #[derive(Default)]
 pub struct Sessions {
     inner: Mutex<Inner>,
     settled: watch::Sender<u64>,
     waiting: watch::Sender<u64>,
-    /// Wakes those who wait for a session.
+    /// Signaled when a session becomes ready for messages.
     opened: Notify,
 }
 
 #[derive(Default)]
 struct Inner {
     sessions: HashMap<NodeId, Session>,
-    /// The last heartbeat of each node, including nodes whose session ended, so that a daemon which restarts
-    /// has its grace period.
+    /// Time of each node's last heartbeat. It outlives the session so that a restarting daemon gets its grace
+    /// period.
     heard: HashMap<NodeId, Instant>,
-    /// When each node last got a lease, also after it was dismissed.
+    /// When each node's lease was last renewed. Kept after the node is dismissed.
     leased: HashMap<NodeId, Instant>,
     readers: BTreeMap<String, Reader>,
-    /// Index of the last change to each node's specification under this leader, and the index from which on
-    /// it knows all changes.
+    /// Index of each node's last spec change under this leader. Complete from index `leads_from` onward.
     specified: BTreeMap<NodeId, u64>,
     leads_from: Option<u64>,
-    /// The last report of each node about the requests for services.
+    /// Each node's latest service load report.
     loads: HashMap<NodeId, (Timestamp, Vec<ServiceLoad>)>,
-    /// Index of the last state whose news were announced to the sessions.
+    /// Index of the last state announced to the sessions.
     announced: u64,
-    /// The progress of each node that is behind that, the slowest node first.
+    /// Settled index of each node that lags behind `announced`, slowest first.
     progress: BTreeSet<(u64, NodeId)>,
 }
 
 struct Session {
     id: String,
-    /// `None` until the first message is on its way. That one names the session, so no other may overtake it.
+    /// `None` until the first message is queued. That message carries the session ID and must not be
+    /// overtaken.
     sender: Option<SessionSender>,
     end: CancellationToken,
-    /// Nodes from which this one hears nothing, according to its last heartbeat.
+    /// Peers that this node reported as unresponsive in its last heartbeat.
     silent: BTreeSet<NodeId>,
     progress: Progress,
     /// Wakes the task that serves the session.
     notify: Arc<Notify>,
 }
 
-/// How far a node's networks match the store.
+/// A node's progress in applying network changes.
 #[derive(Debug, Default)]
 struct Progress {
-    /// Index of the last state that may have news for this node.
+    /// Index of the last state that may affect this node.
     concerned: u64,
-    /// While that has not been checked, the index up to which the node was told everything.
+    /// Index up to which the node has been sent all updates, or `None` once `concerned` has been processed.
     notified: Option<u64>,
-    /// Messages that the node has not applied yet: their index, and the index up to which it was told everything before.
+    /// Messages not yet applied by the node, as (message index, index that was fully sent before it).
     open: VecDeque<(u64, u64)>,
 }
 
 impl Progress {
-    /// The node's networks match the store up to this index; `None`: up to the announced one.
+    /// Returns the index up to which the node's networks match the store, or `None` if it is fully caught up.
     fn settled(&self) -> Option<u64> {
         self.open.front().map(|(_, before)| *before).or(self.notified)
     }
@@ -87,7 +86,6 @@ struct Reader {
 }
 
 impl Inner {
-    /// Ends a node's session.
     fn end(&mut self, node: &NodeId) {
         self.advance(node, |progress| *progress = Progress::default());
         if let Some(session) = self.sessions.remove(node) {
@@ -118,7 +116,8 @@ impl Sessions {
         self.inner.lock()
     }
 
-    /// Adds a session. An older session of the same node ends. Returns what says that there may be news for the node.
+    /// Registers a session, closing any previous one for the node. Returns the notifier that signals possible
+    /// updates.
     pub fn open(&self, node: NodeId, id: String, end: CancellationToken) -> Arc<Notify> {
         let (news, silent, progress) = (Arc::<Notify>::default(), BTreeSet::new(), Progress::default());
         let session = Session { id, sender: None, end, silent, progress, notify: Arc::clone(&news) };
@@ -131,7 +130,7 @@ impl Sessions {
         news
     }
 
-    /// A session has sent its first message. From now on others may send into it.
+    /// Records that a session has sent its first message, which allows other tasks to send on it.
     pub fn greeted(&self, node: &NodeId, id: &str, sender: SessionSender) {
         if let Some(session) = self.lock().sessions.get_mut(node).filter(|session| session.id == id) {
             session.sender = Some(sender);
@@ -139,12 +138,13 @@ impl Sessions {
         }
     }
 
-    /// Records that a node is about to open a session. Until then it must not count as silent.
+    /// Records that a node is about to open a session, so that it is not considered unresponsive in the
+    /// meantime.
     pub fn expect(&self, node: &NodeId) {
         self.lock().heard.insert(node.clone(), Instant::now());
     }
 
-    /// Waits until a node has a session that takes messages.
+    /// Waits until a node has a session that accepts messages.
     pub async fn until_open(&self, node: &NodeId) {
         loop {
             let opened = self.opened.notified();
@@ -155,7 +155,7 @@ impl Sessions {
         }
     }
 
-    /// Wakes the sessions of the nodes for which the state at this index may have news. The others count as told.
+    /// Wakes the sessions affected by the state at `index`. All others are considered up to date.
     pub fn announce(&self, index: u64, concerned: AffectedNodes) {
         let mut inner = self.lock();
         let before = std::mem::replace(&mut inner.announced, index);
@@ -174,8 +174,8 @@ impl Sessions {
         self.publish(&inner);
     }
 
-    /// The state at this index was checked for news for a node. With `news`, the node got a message with this
-    /// index, which it has yet to apply.
+    /// Records that a session has processed the state at `index`. `news` means that the node was sent a
+    /// message that it has yet to apply.
     pub fn looked(&self, node: &NodeId, id: &str, index: u64, news: bool) {
         self.advance(node, id, |progress| {
             if news {
@@ -185,7 +185,7 @@ impl Sessions {
         });
     }
 
-    /// A node has applied the networks of the message with this index, and of all earlier ones.
+    /// Records that a node has applied the network changes in all messages up to `index`.
     pub fn applied(&self, node: &NodeId, id: &str, index: u64) {
         self.advance(node, id, |progress| {
             while progress.open.front().is_some_and(|(message, _)| *message <= index) {
@@ -207,12 +207,12 @@ impl Sessions {
         self.settled.send_if_modified(|settled| std::mem::replace(settled, all) != all);
     }
 
-    /// Follows the index up to which the networks of all nodes with a session match the store.
+    /// Subscribes to the index up to which all connected nodes have applied network changes.
     pub fn settled(&self) -> watch::Receiver<u64> {
         self.settled.subscribe()
     }
 
-    /// Ends a session, if the node has no newer one.
+    /// Closes session `id` unless the node has already replaced it.
     pub fn close(&self, node: &NodeId, id: &str) {
         let mut inner = self.lock();
         if inner.has_session(node, id) {
@@ -221,7 +221,7 @@ impl Sessions {
         }
     }
 
-    /// Ends a node's session, because the node is down or leaves.
+    /// Closes the session of a node that is down or leaving.
     pub fn dismiss(&self, node: &NodeId) {
         let mut inner = self.lock();
         inner.heard.remove(node);
@@ -229,7 +229,7 @@ impl Sessions {
         self.publish(&inner);
     }
 
-    /// Ends all sessions, because this manager no longer leads.
+    /// Closes all sessions after this manager loses leadership.
     pub fn close_all(&self) {
         let mut inner = self.lock();
         for session in std::mem::take(&mut inner.sessions).into_values() {
@@ -244,19 +244,19 @@ impl Sessions {
         inner.leads_from = None;
     }
 
-    /// From this index on, this leader makes every change to a specification.
+    /// Records the index from which this leader has seen every node spec change.
     pub fn leads_from(&self, index: u64) {
         self.lock().leads_from = Some(index);
     }
 
-    /// The oldest version of a node that already has the present specification. If this leader cannot know,
-    /// it is the present version.
+    /// Returns the oldest node version known to have the current spec, falling back to the current version
+    /// `now`.
     pub fn specified(&self, node: &NodeId, now: u64) -> u64 {
         let inner = self.lock();
         inner.specified.get(node).copied().or(inner.leads_from).unwrap_or(now).min(now)
     }
 
-    /// Records that a node's specification was changed.
+    /// Records that a node's spec changed at `index`.
     pub fn record_specified(&self, node: NodeId, index: u64) {
         self.lock().specified.insert(node, index);
     }
@@ -272,14 +272,14 @@ impl Sessions {
         known
     }
 
-    /// Records from which nodes a node hears nothing.
+    /// Records the peers that `node` reports as unresponsive.
     pub fn record_silent(&self, node: &NodeId, silent: BTreeSet<NodeId>) {
         if let Some(session) = self.lock().sessions.get_mut(node) {
             session.silent = silent;
         }
     }
 
-    /// Records the requests for services at a node.
+    /// Records a node's service load report.
     pub fn record_loads(&self, node: &NodeId, loads: Vec<ServiceLoad>) {
         let has_waiting = loads.iter().any(|load| load.waiting > 0);
         self.lock().loads.insert(node.clone(), (Timestamp::now(), loads));
@@ -288,12 +288,12 @@ impl Sessions {
         }
     }
 
-    /// Follows reports of requests that wait for a task.
+    /// Subscribes to a counter that increments when a node reports requests waiting for a task.
     pub fn load_changes(&self) -> watch::Receiver<u64> {
         self.waiting.subscribe()
     }
 
-    /// The requests for a service at each node that has reported within this time.
+    /// Returns a service's load on each node that reported within the last `span`.
     pub fn loads(&self, service: &ServiceId, span: Duration) -> Vec<(NodeId, Timestamp, ServiceLoad)> {
         let (inner, now) = (self.lock(), Timestamp::now());
         let fresh = inner.loads.iter().filter(|(_, (at, _))| now.duration_since(*at).unsigned_abs() < span);
@@ -301,55 +301,55 @@ impl Sessions {
         fresh.filter_map(|(node, (at, loads))| Some((node.clone(), *at, of_service(loads)?))).collect()
     }
 
-    /// Whether a node has reported within this time.
+    /// Returns whether a node reported its load within the last `span`.
     pub fn has_loads(&self, node: &NodeId, span: Duration) -> bool {
         let at = self.lock().loads.get(node).map(|(at, _)| *at);
         at.is_some_and(|at| Timestamp::now().duration_since(at).unsigned_abs() < span)
     }
 
-    /// The nodes from which this one hears nothing; `None` if it has no session.
+    /// Returns the peers that `node` reports as unresponsive, or `None` if it has no session.
     pub fn silent_at(&self, node: &NodeId) -> Option<BTreeSet<NodeId>> {
         self.lock().sessions.get(node).map(|session| session.silent.clone())
     }
 
-    /// By node: the nodes from which it hears nothing.
+    /// Returns the unresponsive peers reported by each node.
     pub fn silent_for(&self) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
         let inner = self.lock();
         inner.sessions.iter().map(|(node, session)| (node.clone(), session.silent.clone())).collect()
     }
 
-    /// The nodes that this leader heard from within this time.
+    /// Returns the nodes that contacted this leader within the last `span`.
     pub fn heard_within(&self, span: Duration) -> BTreeSet<NodeId> {
         let inner = self.lock();
         inner.heard.iter().filter(|(_, at)| at.elapsed() < span).map(|(node, _)| node.clone()).collect()
     }
 
-    /// When this leader last heard from a node.
+    /// Returns the time of a node's last contact with this leader.
     pub fn last_heard(&self, node: &NodeId) -> Option<Instant> {
         self.lock().heard.get(node).copied()
     }
 
-    /// When this leader last gave a node a lease.
+    /// Returns when this leader last renewed a node's lease.
     pub fn last_lease(&self, node: &NodeId) -> Option<Instant> {
         self.lock().leased.get(node).copied()
     }
 
-    /// Sends messages to a node.
+    /// Returns the sender for a node's session, if it is ready.
     pub fn sender(&self, node: &NodeId) -> Option<SessionSender> {
         self.lock().sessions.get(node).and_then(|session| session.sender.clone())
     }
 
-    /// Registers a reader for a node's logs under this name.
+    /// Registers a subscription to a node's logs.
     pub fn subscribe(&self, subscription: String, node: NodeId, sender: LogSender) {
         self.lock().readers.insert(subscription, Reader { node, sender });
     }
 
-    /// Removes a reader.
+    /// Removes a log subscription.
     pub fn unsubscribe(&self, subscription: &str) {
         self.lock().readers.remove(subscription);
     }
 
-    /// The reader for the logs that a node sends under this name.
+    /// Returns the sender for a log subscription if it belongs to `node`.
     pub fn reader(&self, subscription: &str, node: &NodeId) -> Option<LogSender> {
         self.lock()
             .readers

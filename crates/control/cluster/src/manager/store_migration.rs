@@ -1,10 +1,10 @@
-//! Moves the state to another store.
+//! Moves the cluster state to another store.
 //!
 //! 1. Every manager checks that it can use the new store.
-//! 2. The leader holds back all writes, and copies the state.
-//! 3. Every manager prepares its own part, and compares what it reads back with the leader's state.
-//! 4. One last batch in the *old* store says where the state has gone. Before it, nothing counts. After it, the old store has
-//!    no leader, and each manager starts again with the new one ([`crate::node`]).
+//! 2. The leader blocks writes and copies the state.
+//! 3. Every manager prepares its local files, reads the state back and compares it with the leader's.
+//! 4. A final batch in the *old* store records the new generation. This is the commit point: afterward the
+//!    old store has no leader, and each manager restarts with the new one ([`crate::node`]).
 
 use super::Manager;
 use crate::backend::key::StoreKey;
@@ -21,39 +21,39 @@ use gantry_planner::{Change, ClusterRecord, Object};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// How long one manager may take for a step.
+/// Timeout for one manager to complete a step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// What the leader asks of each manager.
+/// A store move step that the leader sends to each manager.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
     /// Check that this store can be used.
     Check(Description),
-    /// Prepare it.
+    /// Prepare the new store locally.
     Prepare {
         /// The new store.
         store: Description,
-        /// The index of the last batch in the old one.
+        /// Index of the last batch in the old store.
         after: u64,
-        /// The first members.
+        /// Initial members of the new store.
         members: Members,
         /// The digest of the leader's seed.
         digest: String,
     },
 }
 
-/// No failure is of a kind that makes the asking manager try again.
+/// Wraps a move failure in an error kind that the forwarding manager does not retry.
 fn not_moved(error: Error) -> Error {
-    Error::precondition(format!("the state was not moved, and stays where it is: {error}"))
+    Error::precondition(format!("the state was not moved and remains in the current store: {error}"))
 }
 
 impl Manager {
-    /// Moves the state. This node leads. The move goes on if the caller is gone.
+    /// Moves the state to another store. Leader only. The move continues if the caller is canceled.
     pub async fn move_store(&self, to: StoreSpec, dry_run: bool) -> Result<()> {
         let store = Description::asked(&to, StoreKey::from_state(&self.store.read())?)?;
         if store.etcd.is_none() && self.store.embedded().is_some() {
-            return Err(Error::precondition("the state is in the embedded store already"));
+            return Err(Error::precondition("the state is already in the embedded store"));
         }
         let manager = self.clone();
         let work = async move {
@@ -67,7 +67,8 @@ impl Manager {
         }
     }
 
-    /// Takes only the last step, for a generation that another manager has made.
+    /// Marks this store as superseded by a generation that another manager created. This is the final step of
+    /// a move.
     pub async fn supersede(&self, generation: u64) -> Result<()> {
         commit(self.store.freeze().await?, generation).await?;
         Ok(())
@@ -82,10 +83,14 @@ impl Manager {
         let failure = match self.prepare_all(&store, seed, frozen.state.index()).await {
             Ok(()) => match commit(frozen, store.generation).await {
                 Ok(_) => {
-                    tracing::info!(to = store.url(), generation = store.generation, "the state has moved");
+                    tracing::info!(
+                        to = store.url(),
+                        generation = store.generation,
+                        "moved the state to a new store"
+                    );
                     return Ok(());
                 }
-                Err(ProposeError::Refused(_)) => Error::precondition("another manager has led meanwhile"),
+                Err(ProposeError::Refused(_)) => Error::precondition("leadership changed during the move"),
                 // The batch may still be committed, so the new store must stay.
                 Err(_) => return Err(not_known()),
             },
@@ -108,7 +113,7 @@ impl Manager {
     async fn ask_all(&self, step: &Step) -> Result<()> {
         let ask = |other: RemoteManager| async move {
             let answer = tokio::time::timeout(STEP_TIMEOUT, self.ask(&other, step)).await;
-            let answer = answer.unwrap_or_else(|_| Err(Error::unavailable("no answer in time")));
+            let answer = answer.unwrap_or_else(|_| Err(Error::unavailable("timed out")));
             answer.map_err(|error| Error::precondition(format!("manager {}: {error}", self.name_of(&other))))
         };
         try_join_all(self.store.members().into_iter().map(ask)).await.map(drop)
@@ -118,16 +123,18 @@ impl Manager {
         if other.node_id == *self.store.id() {
             return self.take_step(step.clone()).await;
         }
-        let data = serde_json::to_vec(step).map_err(|e| Error::from_cause("write the request", &e))?;
+        let data = serde_json::to_vec(step).map_err(|e| Error::from_cause("encode the request", &e))?;
         let Err(status) = self.control_of(other)?.prepare(Payload { data }).await else { return Ok(()) };
         let (error, _) = error_of(&status);
         if !is_transport(&status) {
             return Err(error);
         }
-        Err(Error::unavailable(format!("{error}. All managers take part in a move; demote one that is gone")))
+        Err(Error::unavailable(format!(
+            "{error}; a move requires all managers, so demote any that are permanently lost"
+        )))
     }
 
-    /// Does this manager's part of a move.
+    /// Performs one step of a store move on this manager.
     pub async fn take_step(&self, step: Step) -> Result<()> {
         let (store, after, members, expected) = match step {
             Step::Check(store) => return store.check().await,
@@ -136,13 +143,13 @@ impl Manager {
         self.store.wait_applied(after, STEP_TIMEOUT).await?;
         let state = self.store.read();
         if state.index() != after {
-            return Err(Error::precondition("another manager has led meanwhile"));
+            return Err(Error::precondition("leadership changed during the move"));
         }
         let seed = Seed::new(&state, members, store.generation);
         let own = seed.state.clone();
         if blocking(move || digest(&own)).await? != expected {
             return Err(Error::precondition(
-                "its state differs from the leader's; do both run the same release?",
+                "its state differs from the leader's; check that both run the same release",
             ));
         }
         self.store_dir.prepare(&store, &seed).await
@@ -156,5 +163,7 @@ async fn commit(frozen: FreezeGuard<'_>, generation: u64) -> Result<u64, Propose
 }
 
 fn not_known() -> Error {
-    Error::internal("the leader was interrupted. The state is whole in one of the stores")
+    Error::internal(
+        "the leader was interrupted during the move; the state is intact in either the old or the new store",
+    )
 }

@@ -1,4 +1,4 @@
-//! Managers tell each other which store they have, and how much of it. That needs no leader.
+//! Exchange of store identity and replication progress between managers. Works without a leader.
 
 use super::Manager;
 use crate::backend::LogProgress;
@@ -13,24 +13,24 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a manager may take to answer.
+/// Timeout for a manager's status response.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where a manager stands.
+/// A manager's store and replication status.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct StoreStatus {
-    /// Its store.
+    /// The store that the manager uses.
     pub store: Description,
-    /// How much it knows of it.
+    /// How up to date the manager's log is.
     pub knowledge: LogProgress,
-    /// Whether it leads.
+    /// Whether the manager is the leader.
     pub leads: bool,
-    /// What is wrong with its store.
+    /// The current store error, if any.
     pub trouble: Option<String>,
 }
 
 impl Manager {
-    /// Where this manager stands.
+    /// Returns this manager's store status.
     pub fn store_status(&self) -> StoreStatus {
         let store = &self.store;
         StoreStatus {
@@ -41,7 +41,7 @@ impl Manager {
         }
     }
 
-    /// The store's members, and the managers that were members before a repair or a restore and have not followed yet.
+    /// Returns the store's members, plus managers that have not yet rejoined after a repair or restore.
     pub fn peers(&self) -> Vec<RemoteManager> {
         let (members, state) = (self.store.members(), self.store.read());
         let is_left_behind = |node: &&Arc<Node>| {
@@ -56,7 +56,7 @@ impl Manager {
         [members, left_behind].concat()
     }
 
-    /// Where these managers stand, in the order of their answers.
+    /// Queries `managers` concurrently and yields their statuses as they respond.
     pub fn store_statuses(
         &self,
         managers: impl IntoIterator<Item = RemoteManager>,
@@ -74,12 +74,12 @@ impl Manager {
         }
         let mut client = self.control_of(other)?;
         let answer = tokio::time::timeout(STATUS_TIMEOUT, client.standing(Empty {})).await;
-        let answer =
-            answer.map_err(|_| Error::unavailable("no answer in time"))?.map_err(|s| error_of(&s).0)?;
-        crate::json::from_slice(&answer.get_ref().data).map_err(|e| Error::from_cause("read the answer", &e))
+        let answer = answer.map_err(|_| Error::unavailable("timed out"))?.map_err(|s| error_of(&s).0)?;
+        crate::json::from_slice(&answer.get_ref().data)
+            .map_err(|e| Error::from_cause("decode the response", &e))
     }
 
-    /// How people know a manager: its host's name and its address.
+    /// Formats a manager as `hostname (address)` for messages.
     pub fn name_of(&self, other: &RemoteManager) -> String {
         let state = self.store.read();
         let hostname = state.node(&other.node_id).map(|node| node.description.hostname.as_str());

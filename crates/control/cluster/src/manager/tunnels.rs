@@ -1,8 +1,9 @@
-//! Connections to any node: to its API for clients of this manager, and to its streams for other nodes. A node may not
-//! be reachable, so the leader passes an invitation on, and the node calls the manager that waits.
+//! Reverse tunnels to any node: to its API for this manager's clients, and to its stream handler for other
+//! nodes. The node may not be directly reachable, so the leader forwards an invitation and the node connects
+//! back to the waiting manager.
 //!
-//! A manager's clients can already run any program on any node, as a service. So a tunnel gives them no new power. A
-//! worker must never get one to an API; see [`tunnel_name`].
+//! API tunnels grant no extra privileges, because a manager's clients can already run any service on any
+//! node. Workers must never obtain an API tunnel; see [`tunnel_name`].
 
 use super::Manager;
 use crate::error::{Error, Result};
@@ -23,12 +24,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// How long a node may take to call.
+/// Timeout for a node to connect back.
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often an unanswered invitation is sent again. It is lost if the node replaces its session at that moment.
+/// Interval for resending a pending invitation, which is lost if the node is replacing its session.
 const RESEND_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The invitations that no node has answered yet, by the tunnel's name.
+/// Pending invitations by tunnel name.
 #[derive(Default)]
 pub struct Invitations(Mutex<HashMap<String, PendingTunnel>>);
 
@@ -42,7 +43,7 @@ impl Invitations {
         self.0.lock()
     }
 
-    /// Only the invited node gets the place.
+    /// Removes and returns a pending tunnel, but only for the invited node.
     fn take(&self, tunnel: &str, node: &NodeId) -> Option<PendingTunnel> {
         let mut waiting = self.lock();
         waiting.get(tunnel).filter(|waiting| waiting.node == *node)?;
@@ -51,19 +52,20 @@ impl Invitations {
 }
 
 impl Manager {
-    /// A connection to the API of another node.
+    /// Connects to another node's API.
     pub async fn connect(&self, node: &NodeId) -> Result<UnixStream> {
         self.open_tunnel(node, false).await
     }
 
     async fn open_tunnel(&self, node: &NodeId, is_stream: bool) -> Result<UnixStream> {
-        let name = crate::identity::random::<17>().map_err(|e| Error::from_cause("name a tunnel", &e))?;
+        let name =
+            crate::identity::random::<17>().map_err(|e| Error::from_cause("generate a tunnel ID", &e))?;
         let tunnel = TaskId::from_random(name).to_string();
         let (arrived, arrival) = oneshot::channel();
         let key = tunnel_name(&tunnel, is_stream);
         {
             let mut waiting = self.invitations.lock();
-            // A caller that gives up leaves its entry behind.
+            // Clean up entries left by canceled callers.
             waiting.retain(|_, pending| !pending.arrived.is_closed());
             waiting.insert(key.clone(), PendingTunnel { node: node.clone(), arrived });
         }
@@ -89,7 +91,7 @@ impl Manager {
             loop {
                 tokio::time::sleep(RESEND_INTERVAL).await;
                 if let Err(error) = self.send_invitation(invitation.clone()).await {
-                    tracing::debug!(%node, %error, "send an invitation again");
+                    tracing::debug!(%node, %error, "failed to resend a tunnel request");
                 }
             }
         };
@@ -99,7 +101,9 @@ impl Manager {
         };
         match arrived {
             Ok(Ok(stream)) => Ok(stream),
-            _ => Err(Error::unavailable(format!("node {node} does not connect to this manager"))),
+            _ => Err(Error::unavailable(format!(
+                "timed out waiting for node {node} to connect to this manager"
+            ))),
         }
     }
 
@@ -116,32 +120,32 @@ impl Manager {
         invited.map(drop).map_err(|status| error_of(&status).0)
     }
 
-    /// Passes an invitation on. This manager leads, so the nodes have their sessions here.
+    /// Delivers an invitation through the node's session. Leader only.
     pub async fn invite(&self, invitation: Invitation) -> Result<()> {
         let refuse = |reason| Error::unavailable(format!("node {}: {reason}", invitation.node_id));
-        let node = NodeId::parse(&invitation.node_id).map_err(|_| refuse("this is no id"))?;
+        let node = NodeId::parse(&invitation.node_id).map_err(|_| refuse("invalid node ID"))?;
         self.await_sessions(vec![node.clone()]).await;
         let session = self.sessions.sender(&node).ok_or_else(|| refuse("the node is not connected"))?;
         let message = SessionMessage { invitation: Some(invitation.clone()), ..SessionMessage::default() };
         match tokio::time::timeout(CALLBACK_TIMEOUT, session.send(Ok(message))).await {
             Ok(Ok(())) => Ok(()),
-            _ => Err(refuse("the node does not take messages")),
+            _ => Err(refuse("the node is not accepting messages")),
         }
     }
 }
 
-/// Takes the calls of invited nodes.
+/// Implementation of the `Tunnels` gRPC service, to which invited nodes connect.
 pub struct TunnelsService {
     manager: Manager,
 }
 
 impl TunnelsService {
-    /// The service of this manager.
+    /// Creates the service for `manager`.
     pub fn new(manager: Manager) -> Self {
         Self { manager }
     }
 
-    /// Connects a socket with a call, and returns the call's responses.
+    /// Relays data between `socket` and a streaming RPC, and returns the response stream.
     fn carry(
         &self,
         socket: UnixStream,
@@ -169,9 +173,11 @@ impl Tunnels for TunnelsService {
         let mut incoming = request.into_inner();
         let name = incoming.message().await?.map(|first| first.data).unwrap_or_default();
         let waiting = self.manager.invitations.take(&String::from_utf8_lossy(&name), &caller);
-        let waiting = waiting.ok_or_else(|| status(Error::not_found("nobody waits for this connection")))?;
-        let (near, far) = UnixStream::pair().map_err(|e| status(Error::from_cause("make a socket", &e)))?;
-        // If the client is gone, the socket ends, and with it the relay.
+        let waiting =
+            waiting.ok_or_else(|| status(Error::not_found("no pending tunnel matches this connection")))?;
+        let (near, far) =
+            UnixStream::pair().map_err(|e| status(Error::from_cause("create a socket pair", &e)))?;
+        // If the client has disconnected, dropping the socket stops the relay.
         drop(waiting.arrived.send(near));
         Ok(Response::new(self.carry(far, incoming)))
     }
@@ -189,7 +195,8 @@ impl Tunnels for TunnelsService {
         let mut incoming = request.into_inner();
         let peer = incoming.message().await?.map(|first| first.data).unwrap_or_default();
         let peer = NodeId::parse(&String::from_utf8_lossy(&peer));
-        let peer = peer.map_err(|error| status(Error::invalid(format!("relay a stream: {error}"))))?;
+        let peer =
+            peer.map_err(|error| status(Error::invalid(format!("failed to relay a stream: {error}"))))?;
         let socket = self.manager.open_tunnel(&peer, true).await.map_err(status)?;
         Ok(Response::new(self.carry(socket, incoming)))
     }

@@ -1,6 +1,7 @@
-//! The leader checks and proposes the users' writes, one after the other. So a checked condition
-//! still holds when the write is proposed, unless the planner or an agent changes something meanwhile. The
-//! versions of the objects catch that.
+//! Validation and commit of user writes on the leader.
+//!
+//! Writes are serialized, so validated conditions still hold when a write is proposed. Object versions detect
+//! concurrent changes by the planner or agents.
 
 pub mod attachments;
 pub mod data;
@@ -21,10 +22,10 @@ use gantry_planner::validate::ValidationError;
 use gantry_planner::{Change, ChangeError, Object, State, application, kinds, live_migration, upgrade};
 use std::sync::Arc;
 
-/// How often a write without a version is repeated if the object changed meanwhile.
+/// Maximum attempts at an unversioned write that conflicts with concurrent changes.
 const MAX_ATTEMPTS: usize = 10;
 
-/// Executes one write on the leader. Refusals have the wording that Docker's clients know; see
+/// Executes one write on the leader. Errors use the wording that Docker clients expect; see
 /// [`Error::into_status`].
 pub fn execute(manager: &Manager, request: Request) -> BoxFuture<'_, Result<Reply>> {
     Box::pin(async move {
@@ -84,15 +85,14 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
         Request::Read => manager.store.confirm().await.map(|()| Reply::Done),
         Request::Settle => {
             let (index, mut settled) = (*manager.store.watch().borrow(), manager.sessions.settled());
-            // A node that does not answer must not hold up everybody.
+            // Time out so that one unresponsive node cannot block the caller.
             drop(tokio::time::timeout(SETTLE_TIMEOUT, settled.wait_for(|known| *known >= index)).await);
             Ok(Reply::Done)
         }
     }
 }
 
-/// Checks and proposes while holding the lock for writes. If an object that was read for the check has
-/// changed, it starts again.
+/// Runs `check` and proposes its changes under the write lock, retrying on conflicts.
 pub(crate) async fn commit<T>(
     manager: &Manager,
     check: impl Fn(&Arc<State>) -> Result<(Vec<Change>, T)>,
@@ -114,7 +114,7 @@ pub(crate) async fn commit<T>(
     Err(last)
 }
 
-/// Commits changes that need no other reply.
+/// Commits the planned changes and replies with [`Reply::Done`].
 async fn change(
     manager: &Manager,
     plan: impl Fn(&State) -> Result<Vec<Change>, ValidationError>,
@@ -122,7 +122,7 @@ async fn change(
     commit(manager, |state| Ok((plan(state)?, Reply::Done))).await
 }
 
-/// Changes what the scaler wants of a service.
+/// Sets or clears the autoscaler's target for a service.
 pub async fn scale(manager: &Manager, id: &ServiceId, scale: Option<Scale>) -> Result<()> {
     commit(manager, |state| {
         let changed =
@@ -135,7 +135,7 @@ pub async fn scale(manager: &Manager, id: &ServiceId, scale: Option<Scale>) -> R
     .await
 }
 
-/// Seventeen random bytes for an id.
+/// Returns the random bytes for a new ID.
 pub(crate) fn random() -> Result<[u8; 17]> {
-    crate::identity::random().map_err(|e| Error::from_cause("make an id", &e))
+    crate::identity::random().map_err(|e| Error::from_cause("generate an ID", &e))
 }

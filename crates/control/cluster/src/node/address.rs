@@ -1,10 +1,10 @@
-//! Addresses as users give them: defaults, ports, and the address from which this host reaches others.
+//! Parsing and defaults for user-supplied listen, advertise and data path addresses.
 
 use crate::config::DEFAULT_PORT;
 use crate::error::{Error, Result};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-/// The address to listen at: `ip`, `ip:port`, or empty for all addresses.
+/// Parses a listen address: `ip`, `ip:port`, or empty for all addresses.
 pub fn listen(text: &str) -> Result<SocketAddr> {
     if text.is_empty() {
         return Ok(SocketAddr::from((Ipv4Addr::UNSPECIFIED, DEFAULT_PORT)));
@@ -16,8 +16,8 @@ pub fn listen(text: &str) -> Result<SocketAddr> {
     })
 }
 
-/// The same for a node that others reach at `advertise`. If that is an IPv6 address, a socket for all IPv4
-/// addresses would not accept its connections. A socket for all IPv6 addresses accepts both.
+/// Widens an IPv4 wildcard `listen` address to the dual-stack IPv6 wildcard if `advertise` is an IPv6
+/// address.
 pub fn listen_for(listen: SocketAddr, advertise: SocketAddr) -> SocketAddr {
     if listen.ip() == Ipv4Addr::UNSPECIFIED && advertise.is_ipv6() {
         return SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), listen.port());
@@ -25,7 +25,7 @@ pub fn listen_for(listen: SocketAddr, advertise: SocketAddr) -> SocketAddr {
     listen
 }
 
-/// The address at which this host reaches a socket that listens here.
+/// Returns the local address for connecting to a socket bound to `listen`, mapping wildcards to loopback.
 pub fn reachable(listen: SocketAddr) -> SocketAddr {
     let ip = match listen.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -35,7 +35,8 @@ pub fn reachable(listen: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, listen.port())
 }
 
-/// The address that other nodes get.
+/// Resolves the advertise address. Defaults to a specific `listen` address, or else the source address for
+/// reaching `peer`.
 pub fn advertise(text: &str, listen: SocketAddr, peer: Option<&str>) -> Result<SocketAddr> {
     if !text.is_empty() {
         let address = ip(text).map(|ip| SocketAddr::new(ip, listen.port())).or_else(|| parse(text));
@@ -44,7 +45,8 @@ pub fn advertise(text: &str, listen: SocketAddr, peer: Option<&str>) -> Result<S
         })?;
         if address.ip().is_unspecified() {
             return Err(Error::invalid(
-                "advertise address must be a non-zero IP address or network interface (with optional port number)",
+                "advertise address must be a non-zero IP address or network interface (with optional port \
+                 number)",
             ));
         }
         return Ok(address);
@@ -58,7 +60,7 @@ pub fn advertise(text: &str, listen: SocketAddr, peer: Option<&str>) -> Result<S
     Ok(SocketAddr::new(ip, listen.port()))
 }
 
-/// The address of the tunnel endpoint. The default is the IP address of `advertise`.
+/// Resolves the overlay tunnel endpoint address. Defaults to the IP of `advertise`.
 pub fn data_path(text: &str, advertise: SocketAddr) -> Result<String> {
     if text.is_empty() {
         return Ok(advertise.ip().to_string());
@@ -69,7 +71,7 @@ pub fn data_path(text: &str, advertise: SocketAddr) -> Result<String> {
     }
 }
 
-/// A manager's address from the command line, with the default port if it has none.
+/// Appends the default port to a manager address that has none.
 pub fn remote(text: &str) -> String {
     if text.parse::<SocketAddr>().is_ok() {
         return text.to_owned();
@@ -81,12 +83,12 @@ pub fn remote(text: &str) -> String {
     }
 }
 
-/// The host of `host:port`.
+/// Returns the host part of `host:port`.
 pub fn host(addr: &str) -> &str {
     addr.rsplit_once(':').map_or(addr, |(host, _)| host.trim_start_matches('[').trim_end_matches(']'))
 }
 
-/// An address without a port. One of IPv6 may have its brackets.
+/// Parses an IP address without a port, allowing brackets around IPv6.
 fn ip(text: &str) -> Option<IpAddr> {
     text.trim_start_matches('[').trim_end_matches(']').parse().ok()
 }
@@ -95,7 +97,7 @@ fn parse(text: &str) -> Option<SocketAddr> {
     text.parse::<SocketAddr>().ok().or_else(|| ip(text).map(|ip| SocketAddr::new(ip, DEFAULT_PORT)))
 }
 
-/// The source address that the kernel selects for a peer. Connecting a UDP socket sends nothing.
+/// Returns the source address that the kernel selects for `peer`. Connecting a UDP socket sends no packets.
 fn outgoing(peer: Option<&str>) -> Option<IpAddr> {
     // Both are reserved for documentation (RFC 5737, RFC 3849). Any address behind the default route would
     // do.

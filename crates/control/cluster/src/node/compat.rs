@@ -1,9 +1,8 @@
-//! This program can read the files of a node with version 0.1, and refuses those of a newer version with a
-//! clear error.
+//! Tests that state files from version 0.1 are readable and that files from newer versions are rejected with
+//! a clear error.
 //!
-//! `tests/release` is the folder of a manager with a service of two tasks: its log (packed, because it is
-//! mostly empty), a snapshot, its assignment, its settings, its certificate, and the data key that seals
-//! them.
+//! `tests/release` is the state directory of a manager running a two-task service. It contains the log
+//! (compressed, because it is mostly empty), a snapshot, the assignment, settings, certificate and data key.
 
 use super::Layout;
 use crate::agent::disk;
@@ -17,12 +16,14 @@ use std::fs;
 use std::path::Path;
 use tempfile::TempDir;
 
-/// A copy of the folder.
+/// Copies the 0.1 fixture into a temporary directory.
 fn left_by_0_1() -> (TempDir, Layout) {
-    let (from, to) =
-        (Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release"), tempfile::tempdir().expect("a folder"));
+    let (from, to) = (
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release"),
+        tempfile::tempdir().expect("a directory"),
+    );
     for dir in [".", "certificates", "raft", "agent"] {
-        fs::create_dir_all(to.path().join(dir)).expect("a folder");
+        fs::create_dir_all(to.path().join(dir)).expect("a directory");
         for entry in fs::read_dir(from.join(dir)).expect("the fixture") {
             let file = entry.expect("a file").path();
             let name = Path::new(dir).join(file.file_name().expect("a name"));
@@ -81,7 +82,7 @@ fn files_of_a_newer_program_are_refused_by_name() {
     .zip([1, 1, 3, 1])
     {
         assert!(
-            refusal.ends_with(&format!("format 4 is newer than this program, which reads up to {known}")),
+            refusal.ends_with(&format!("format 4 is newer than this release supports (up to {known})")),
             "{refusal}"
         );
     }

@@ -1,5 +1,5 @@
-//! Finds out that the cluster's state has gone on in another store: from the last batch of this manager's store, or from
-//! another manager. A new manager learns its store in the same way.
+//! Detects that the cluster has moved to a newer store generation, either from the final batch in the local
+//! store or by querying other managers. New managers discover their store the same way.
 
 use super::Node;
 use crate::backend::blocking;
@@ -11,17 +11,17 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How often this manager's own store is looked at.
+/// Polling interval for the local store.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How often the others are asked while something is amiss.
+/// Polling interval for other managers while this one is detached or a peer is unreachable.
 const PEER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Sends each store that is of a later generation than that of the node's manager.
+/// Publishes to `found` each discovered store whose generation is newer than the local manager's.
 pub async fn search(node: &Node, found: watch::Sender<Description>) {
     let (mut asked, mut guide) = (None, None);
     loop {
         let Some(manager) = node.manager() else {
-            // What was found for an earlier time as manager is outdated.
+            // Discard results from before this node was demoted.
             found.send_if_modified(|known| std::mem::take(known).generation > 0);
             tokio::time::sleep(POLL_INTERVAL * 4).await;
             continue;
@@ -41,7 +41,8 @@ pub async fn search(node: &Node, found: watch::Sender<Description>) {
                 (guide, successor) = (Some(other), Some(store));
             }
         }
-        // A manager that has gone on alone knows only itself. It needs the other one until that has let it in.
+        // A manager that was recovered on its own knows no peers. Keep the one with the newer generation in
+        // the manager list until this node has rejoined.
         let is_behind =
             successor.is_some() || manager.store.description().generation < found.borrow().generation;
         guide = guide.filter(|_| is_behind || is_detached(node, &manager));
@@ -65,8 +66,8 @@ fn is_detached(node: &Node, manager: &Manager) -> bool {
     manager.store.leader().is_none() || !node.is_member()
 }
 
-/// The managers that may have a later generation. A leader asks those that it misses: they may have been repaired or restored
-/// without it.
+/// Returns the managers that may have a newer generation. A leader checks its unreachable peers, which may
+/// have been repaired or restored without it.
 fn suspects(node: &Node, manager: &Manager) -> BTreeSet<RemoteManager> {
     let (is_astray, reachable) = (is_detached(node, manager), manager.store.reachable());
     let known = node.shared.calls.managers().into_iter().chain(manager.peers());

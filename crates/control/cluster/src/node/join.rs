@@ -1,5 +1,5 @@
-//! Joining: from a token and an address to a certificate. The CA is checked against the token before the
-//! secret is sent.
+//! Exchanges a join token for a node certificate. The CA is verified against the token before the secret is
+//! sent.
 
 use crate::config::{JoinRequest, RemoteManager};
 use crate::error::{Error, ErrorKind, Result};
@@ -16,18 +16,18 @@ use gantry_model::node::Availability;
 use std::time::Duration;
 use tonic::Request;
 
-/// How long one manager may take.
+/// Timeout for one request to a manager.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many times a manager's hint to the leader is followed.
+/// Maximum number of leader redirects to follow.
 const MAX_REDIRECTS: usize = 4;
 
 /// The result of a join.
 pub struct Admission {
-    /// Key and certificate.
+    /// The new node's key and certificate.
     pub identity: NodeIdentity,
-    /// Managers that answered.
+    /// Managers discovered while joining.
     pub managers: Vec<RemoteManager>,
-    /// The address of the manager that answered.
+    /// The requested manager address through which the join succeeded.
     pub remote: String,
 }
 
@@ -49,7 +49,7 @@ pub async fn admission(request: &JoinRequest) -> Result<Admission> {
         let remote = address::remote(remote);
         match ask(&remote, &token, request.availability).await {
             Ok((identity, managers)) => return Ok(Admission { identity, managers, remote }),
-            // The manager at the next address may answer. A refusal would be the same everywhere.
+            // Try the next manager only if this one is unavailable; a rejection would be the same everywhere.
             Err(error) if error.kind == ErrorKind::Unavailable => last = error,
             Err(error) => return Err(error),
         }
@@ -78,7 +78,7 @@ async fn fetch_root(remote: &str, token: &JoinToken) -> Result<String> {
     let mut client = IdentityClient::new(channel);
     let reply = tokio::time::timeout(REQUEST_TIMEOUT, client.get_root(RootRequest {}))
         .await
-        .map_err(|_| unreachable("no answer in time".into()))?
+        .map_err(|_| unreachable("timed out".into()))?
         .map_err(|s| unreachable(error_of(&s).0.message))?;
     let root_pem = reply.into_inner().root_pem;
     let der = ca::der_of(&root_pem).map_err(refused)?;
@@ -114,7 +114,7 @@ async fn issue(
         let mut client = IdentityClient::new(channel);
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, client.issue(Request::new(request)))
             .await
-            .map_err(|_| Error::unavailable(format!("the manager at {} does not answer", next.addr)))?;
+            .map_err(|_| Error::unavailable(format!("timed out waiting for the manager at {}", next.addr)))?;
         match answer {
             Ok(reply) => return Ok((reply.into_inner(), managers)),
             Err(status) => match error_of(&status) {

@@ -1,4 +1,5 @@
-//! A worker's listener for streams from other nodes. A manager accepts them with its server, at the same address.
+//! A worker's listener for streams from other nodes. A manager accepts them with its server, at the same
+//! address.
 
 use super::Node;
 use crate::executor::stream_handler;
@@ -8,12 +9,13 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// The task that accepts streams, while there is one. It ends with the node.
+/// Handle to the stream accept task, if running. The task stops with the node.
 #[derive(Default)]
 pub(super) struct StreamListener(Mutex<Option<(CancellationToken, JoinHandle<()>)>>);
 
 impl StreamListener {
-    /// Starts to listen, unless it already does. While the address is in use, managers relay the streams.
+    /// Starts listening if not already doing so. While the address cannot be bound, managers relay the
+    /// streams instead.
     pub async fn open(&self, node: &Node) {
         if self.0.lock().is_some() {
             return;
@@ -28,7 +30,7 @@ impl StreamListener {
         *self.0.lock() = Some((stop, shared.tasks.spawn(gantry_task::boxed(accepting))));
     }
 
-    /// Returns when the address is free. Open streams continue.
+    /// Stops listening and waits for the address to be released. Open streams are unaffected.
     pub async fn close(&self) {
         let Some((stop, task)) = self.0.lock().take() else { return };
         stop.cancel();

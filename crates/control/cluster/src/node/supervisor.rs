@@ -1,4 +1,4 @@
-//! Makes the node's role and certificate match its specification, and keeps the known managers on disk.
+//! Reconciles the node's role and certificate with its spec, and persists the list of known managers.
 
 use super::{Node, generation_watch, start_manager};
 use crate::backend::blocking;
@@ -15,12 +15,12 @@ use gantry_model::node::NodeRole;
 use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 
-/// How often to look.
+/// Interval between reconciliation passes.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Pause after a step that failed.
+/// Delay after a failed pass.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Pause before a manager whose Raft stopped is started again. With a full disk it can write a little each
-/// time, and the user must be able to see the reason in between.
+/// Delay before restarting a manager after a fatal Raft error. On a full disk each restart succeeds briefly,
+/// and the error must stay visible in between.
 const MANAGER_RESTART_DELAY: Duration = Duration::from_secs(5);
 
 pub async fn run(node: Node) {
@@ -36,7 +36,7 @@ async fn supervise(node: Node, mut successors: watch::Receiver<Description>) {
     loop {
         let role = *wanted.borrow_and_update();
         let successor = successors.borrow_and_update().clone();
-        // This is not interrupted, so that the node is never left with half a manager.
+        // Not cancelable, so that the manager is never left half restarted.
         let followed = follow(&node, successor).await;
         let step = tokio::select! {
             step = step(&node, role, &mut renewal) => followed.and(step),
@@ -45,7 +45,7 @@ async fn supervise(node: Node, mut successors: watch::Receiver<Description>) {
         let pause = match step {
             Ok(()) => POLL_INTERVAL,
             Err(error) => {
-                tracing::warn!(%error, "the node is not yet what the swarm wants it to be");
+                tracing::warn!(%error, "failed to reconcile this node's role and certificate; retrying");
                 RETRY_DELAY
             }
         };
@@ -58,13 +58,13 @@ async fn supervise(node: Node, mut successors: watch::Receiver<Description>) {
     }
 }
 
-/// Starts the manager again with another store, if that is of a later generation than its own.
+/// Restarts the manager on `successor` if that is a newer generation.
 async fn follow(node: &Node, successor: Description) -> Result<()> {
     let is_behind = |manager: &Manager| manager.store.description().generation < successor.generation;
     let Some(manager) = node.manager().filter(is_behind) else { return Ok(()) };
     let (store_dir, news) =
-        (manager.store_dir.clone(), format!("this manager's store is {} now", successor.url()));
-    // The new store may be empty, and name nobody to ask.
+        (manager.store_dir.clone(), format!("this manager switched to store {}", successor.url()));
+    // Save the manager list first: the new store may be empty and list no peers.
     remember(node).await?;
     blocking(move || store_dir.switch(&successor)).await?;
     manager.shutdown().await;
@@ -82,7 +82,7 @@ async fn step(node: &Node, wanted: Option<NodeRole>, renewal: &mut SystemTime) -
     {
         return restart_manager(node, &manager, &reason).await;
     }
-    // etcd does not know that this node was removed, and would go on telling it all secrets.
+    // etcd is unaware that this node was removed and would keep sending it all secrets.
     if let Some(manager) = node.manager().filter(|manager| manager.is_revoked(manager.store.id())) {
         node.set_manager(None);
         manager.shutdown().await;
@@ -98,12 +98,12 @@ async fn step(node: &Node, wanted: Option<NodeRole>, renewal: &mut SystemTime) -
     let role = node.shared.credentials.current().identity.subject.role;
     match (role, node.manager()) {
         (NodeRole::Manager, None) => {
-            // An existing log is from an earlier time as manager, and belongs to a member that was removed.
+            // Any existing log predates a demotion and belongs to a removed member.
             wipe_stores(node).await?;
-            begin_manager(node, "this node becomes a manager").await?;
+            begin_manager(node, "this node is now a manager").await?;
         }
         (NodeRole::Worker, Some(manager)) => {
-            tracing::info!(node = %manager.store.id(), "this node is no manager any more");
+            tracing::info!(node = %manager.store.id(), "this node is no longer a manager");
             node.set_manager(None);
             manager.shutdown().await;
             wipe_stores(node).await?;
@@ -115,7 +115,7 @@ async fn step(node: &Node, wanted: Option<NodeRole>, renewal: &mut SystemTime) -
     // was admitted, but has yet to be added.
     let settings = node.settings();
     let listed = node.shared.calls.managers().iter().any(|manager| manager.node_id == settings.node_id);
-    // A manager without a log may still be in the list from an earlier time.
+    // A manager without a log may still be listed from a previous membership.
     if let Some(manager) = node.manager()
         && (!listed || manager.store.embedded().is_some_and(|raft| raft.rejoin_guard().is_waiting()))
         && wanted != Some(NodeRole::Worker)
@@ -125,7 +125,8 @@ async fn step(node: &Node, wanted: Option<NodeRole>, renewal: &mut SystemTime) -
     remember(node).await
 }
 
-/// Keeps the vault locked by the cluster's unlock key, if this node is a manager and the cluster has a key.
+/// Syncs the keystore's unlock key with the cluster's. The keystore is unlocked on workers and when autolock
+/// is off.
 async fn lock(node: &Node) -> Result<()> {
     let manager = node.manager();
     let wanted = match &manager {
@@ -147,7 +148,7 @@ async fn lock(node: &Node) -> Result<()> {
         .map_err(|e| Error::from_cause(operation, &e))?
         .map_err(|e| Error::from_cause(operation, &e))?;
     tracing::info!(locked, "the unlock key of this node has changed");
-    // These files can be rewritten at once, so that the newest data key seals them.
+    // Rewrite these files now so that they are encrypted with the latest data key.
     save_identity(node, node.shared.credentials.current().identity.clone(), operation).await?;
     node.agent().save().await?;
     if let Some(manager) = manager {
@@ -169,18 +170,18 @@ async fn save_identity(node: &Node, identity: NodeIdentity, operation: &str) -> 
         .map_err(|e| Error::from_cause(operation, &e))
 }
 
-/// Raft stopped by itself because its log could not be written. This starts the manager again from the data
-/// on disk. Until that succeeds, the stopped manager stays in place to report the reason.
+/// Restarts the manager from disk after Raft stopped on a log write failure. Until that succeeds, the stopped
+/// manager stays in place to report the error.
 async fn restart_manager(node: &Node, stopped: &Manager, reason: &str) -> Result<()> {
     if !stopped.stopped().is_cancelled() {
-        tracing::error!(error = %reason, "this manager's part in Raft has stopped; starting it again");
+        tracing::error!(error = %reason, "Raft stopped on this manager; restarting it");
         stopped.shutdown().await;
     }
     tokio::time::sleep(MANAGER_RESTART_DELAY).await;
-    begin_manager(node, "this manager takes part in Raft again").await
+    begin_manager(node, "Raft restarted on this manager").await
 }
 
-/// Starts the node's manager from the files in its folder.
+/// Starts the manager from the node's state directory and logs `news`.
 async fn begin_manager(node: &Node, news: &str) -> Result<()> {
     let (settings, shared) = (node.settings(), &node.shared);
     shared.stream_listener.close().await;
@@ -198,7 +199,7 @@ async fn wipe_stores(node: &Node) -> Result<()> {
     blocking(move || store_dir::wipe(&layout.0)).await
 }
 
-/// Gets a new key and certificate. The leader decides the role in it.
+/// Obtains a new key and certificate. The leader determines the certificate's role.
 async fn renew(node: &Node) -> Result<()> {
     let operation = "renew the node's certificate";
     let (key_pem, csr_pem) = ca::request().map_err(|e| Error::from_cause(operation, &e))?;
@@ -218,13 +219,13 @@ async fn renew(node: &Node) -> Result<()> {
         return Err(Error::internal("the leader signed a certificate for another node"));
     }
     save_identity(node, fresh.clone(), operation).await?;
-    tracing::debug!(role = fresh.subject.role.as_str(), "the node's certificate is renewed");
+    tracing::debug!(role = fresh.subject.role.as_str(), "renewed the node certificate");
     node.shared.credentials.replace(fresh).map_err(|e| Error::from_cause(operation, &e))?;
     node.shared.calls.reconnect();
     Ok(())
 }
 
-/// Writes the managers that the leader named to disk.
+/// Persists the manager list received from the leader.
 async fn remember(node: &Node) -> Result<()> {
     let managers = node.shared.calls.managers();
     let changed = {

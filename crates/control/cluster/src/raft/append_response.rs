@@ -1,17 +1,18 @@
-//! A follower's answer to entries, as managers of all releases send it. openraft leaves this format to the transport.
+//! Wire format of the AppendEntries response, shared by all releases. openraft leaves this format to the
+//! transport.
 
 use super::{LogIdOf, Types, VoteOf};
 use openraft::raft::{AppendError, AppendResult};
 use serde::{Deserialize, Serialize};
 
-/// What a follower did with entries.
+/// A follower's response to AppendEntries.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub enum AppendResponse {
-    /// It has all of them.
+    /// All entries were appended.
     Success,
-    /// It lacks the entry before them.
+    /// The follower lacks the entry preceding the request.
     Conflict,
-    /// It follows a later leader.
+    /// The follower has seen a higher vote.
     HigherVote(VoteOf<Types>),
 }
 
@@ -26,8 +27,8 @@ impl From<AppendResult<Types>> for AppendResponse {
 }
 
 impl AppendResponse {
-    /// The result of a request with the entries after `previous` up to `last`. Nothing conflicts with the start of the log, so
-    /// that answer has no result.
+    /// Converts the response for the entries after `previous` up to `last`. Returns `None` for a conflict at
+    /// the start of the log, which cannot legitimately occur.
     pub fn result(
         self,
         previous: Option<LogIdOf<Types>>,

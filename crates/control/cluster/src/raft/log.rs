@@ -1,5 +1,5 @@
-//! The Raft log. Its entries are in memory for reading, and in a redb file. One thread writes the file, and
-//! commits all waiting writes together.
+//! The Raft log. Entries are read from memory and persisted in a redb file by one thread that group-commits
+//! pending writes.
 
 use super::{EntryOf, LogIdOf, Types, VoteOf};
 use crate::error::{Error, Result};
@@ -31,27 +31,28 @@ const COMMITTED: &str = "committed";
 const FORMAT_KEY: &str = "format";
 /// Version of the file's format.
 const FORMAT_VERSION: u32 = 1;
-/// The commit mark need not be durable. It is written with the next group, or after this pause.
+/// Maximum delay before flushing the commit index. It need not be durable, so it is normally written with the
+/// next group.
 const IDLE_FLUSH_DELAY: Duration = Duration::from_millis(200);
-/// How long a previous user of the file may take to release it.
+/// How long to wait for a previous holder to release the file lock.
 const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Entry = EntryOf<Types>;
 type LogId = LogIdOf<Types>;
 
-/// The name under which the vault seals an entry.
+/// Keystore label for sealing log entries.
 const ENTRY_SEAL_LABEL: &str = "an entry of the Raft log";
 
-/// Entries are added to a call to another manager until it has so many bytes.
+/// Soft size limit for one AppendEntries request.
 const MAX_APPEND_BYTES: usize = 1 << 20;
 
-/// A file that is larger than this is compacted when it is opened, if it contains less.
+/// File size in bytes above which the database is compacted on open.
 const COMPACTION_THRESHOLD: u64 = 32 << 20;
 
-/// The file is read only when it is opened. redb would keep up to a gigabyte of it.
+/// redb cache size. The file is only read on open, so the 1 GB default would be wasted.
 const CACHE_BYTES: usize = 1 << 20;
 
-/// The log.
+/// Persistent Raft log storage.
 #[derive(Clone)]
 pub struct Log {
     shared: Arc<Mutex<Shared>>,
@@ -113,7 +114,7 @@ fn sealed(keystore: &Keystore, entry: &Entry) -> io::Result<Vec<u8>> {
 }
 
 impl Log {
-    /// Opens the log, or creates an empty one. Its entries are sealed under the vault's data key. Blocks.
+    /// Opens or creates the log. Entries are encrypted with the keystore's data key. Performs blocking I/O.
     pub fn open(path: &Path, keystore: Keystore) -> Result<Self> {
         let operation = || format!("open the Raft log {}", path.display());
         let mut database = create(path).map_err(|e| match &e {
@@ -123,8 +124,8 @@ impl Log {
         if std::fs::metadata(path).is_ok_and(|file| file.len() > COMPACTION_THRESHOLD)
             && let Err(error) = database.compact()
         {
-            // Perhaps the disk is full. The log itself is still good.
-            tracing::warn!(file = %path.display(), %error, "the Raft log's file is not made smaller");
+            // Not fatal: the disk may be full, but the log is intact.
+            tracing::warn!(file = %path.display(), %error, "failed to compact the Raft log file");
         }
         let shared = load(&database, &keystore).map_err(|e| match e.kind() {
             io::ErrorKind::InvalidData => Error::damaged(operation(), &e),
@@ -134,29 +135,29 @@ impl Log {
         std::thread::Builder::new()
             .name("raft-log".into())
             .spawn(move || write_loop(&database, &work))
-            .map_err(|e| Error::from_cause("start the thread of the Raft log", &e))?;
+            .map_err(|e| Error::from_cause("start the Raft log writer thread", &e))?;
         let size = Arc::new(watch::Sender::new(shared.size()));
         Ok(Self { shared: Arc::new(Mutex::new(shared)), size, writer, keystore })
     }
 
-    /// Whether the log was never written to: it has no entry and no vote.
+    /// Returns whether the log has never stored an entry or a vote.
     pub fn is_blank(&self) -> bool {
         let shared = self.lock();
         shared.entries.is_empty() && shared.vote.is_none() && shared.purged.is_none()
     }
 
-    /// Reads the entries without keeping the file open.
+    /// Returns a view of the entries that does not keep the file open.
     pub fn entries(&self) -> Entries {
         Entries(Arc::clone(&self.shared))
     }
 
-    /// Follows the size of the entries in bytes.
+    /// Subscribes to the total size of the entries in bytes.
     pub fn size(&self) -> watch::Receiver<usize> {
         self.size.subscribe()
     }
 
-    /// Empties the log as if everything up to `last` had been purged. The vote stays, so that no term is used
-    /// twice. Blocks.
+    /// Empties the log as if everything up to `last` had been purged. Keeps the vote so that no term is
+    /// reused. Performs blocking I/O.
     pub fn reset(self, last: LogId) -> io::Result<()> {
         let bytes = json(&last)?;
         let (answer, answered) = oneshot::channel();
@@ -191,24 +192,25 @@ impl Log {
 pub struct Entries(Arc<Mutex<Shared>>);
 
 impl Entries {
-    /// The id of the last one.
+    /// Returns the ID of the last entry.
     pub fn last(&self) -> Option<LogId> {
         self.0.lock().last()
     }
 
-    /// Applies those that follow a state.
+    /// Applies all entries after the index of `state`.
     pub fn apply_to(&self, state: &mut State) {
         let shared = self.0.lock();
         for (index, kept) in shared.entries.range(state.index() + 1..) {
             if let EntryPayload::Normal(command) = &kept.entry.payload {
-                // A refused batch had no effect on the other managers either.
+                // A rejected batch had no effect on the other managers either.
                 drop(command.apply(state, *index));
             }
         }
     }
 }
 
-/// Opens the file. If this process has just closed it, its lock may take a moment to disappear.
+/// Opens the database, retrying while it is locked. The lock can linger briefly after this process closes the
+/// file.
 fn create(path: &Path) -> std::result::Result<Database, redb::DatabaseError> {
     let deadline = Instant::now() + FILE_LOCK_TIMEOUT;
     loop {
@@ -258,8 +260,7 @@ fn load(database: &Database, keystore: &Keystore) -> io::Result<Shared> {
     Ok(shared)
 }
 
-/// Takes all waiting work, writes it in one transaction, then answers: a group commit. Ends when the last
-/// [`Log`] is dropped.
+/// Group-commits pending writes and then notifies their callers. Returns when the last [`Log`] is dropped.
 fn write_loop(database: &Database, work: &Receiver<Write>) {
     let mut lazy: BTreeMap<&'static str, Option<Vec<u8>>> = BTreeMap::new();
     loop {
@@ -294,7 +295,7 @@ fn commit(database: &Database, group: Vec<Write>, lazy: BTreeMap<&'static str, O
     let mut done = Vec::with_capacity(group.len());
     let result = write_group(database, group, lazy, &mut done);
     if let Err(error) = &result {
-        tracing::error!(error = %error, "writing the Raft log failed");
+        tracing::error!(error = %error, "failed to write the Raft log");
     }
     for waiting in done {
         let result = match &result {
@@ -432,8 +433,8 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        // The mark may be older than the snapshot, or beyond the end of a truncated log. openraft expects it
-        // to be inside the log.
+        // openraft expects the commit index to be within the log, but it may predate the snapshot or point
+        // past a truncation.
         let shared = self.lock();
         Ok(shared.committed.min(shared.last()).max(shared.purged))
     }
@@ -555,7 +556,7 @@ mod tests {
         // The writing thread may still hold the file open.
         drop(create(&path).expect("closed"));
         let file = std::fs::File::options().write(true).open(&path).expect("file");
-        // The same happens after a power failure if the file system has written only the name.
+        // Simulates a power failure after which only the directory entry was persisted.
         file.set_len(0).expect("empty");
         assert!(Log::open(&path, keystore.clone()).expect("open again").is_blank());
     }
@@ -572,6 +573,6 @@ mod tests {
         transaction.commit().expect("commit");
         drop(database);
         let error = Log::open(&path, keystore).err().expect("refused");
-        assert!(error.message.contains("format 2 is newer than this program"), "{error}");
+        assert!(error.message.contains("format 2 is newer than this release supports"), "{error}");
     }
 }

@@ -1,5 +1,5 @@
-//! Raft's calls to the other managers. The TLS check requires the node's id, so an address that now belongs
-//! to another node is refused.
+//! Raft RPCs to other managers. TLS verifies the peer's node ID, so a different node that took over its
+//! address is rejected.
 
 use super::append_response::AppendResponse;
 use super::state_machine::{Snapshot, SnapshotMeta};
@@ -29,19 +29,20 @@ use tokio::time::error::Elapsed;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-/// The header with the generation of the caller's store. Older releases send none, and know only generation 0.
+/// Header carrying the caller's store generation. Older releases omit it and only support generation 0.
 pub const GENERATION_HEADER: &str = "gantry-generation";
-/// Bytes of a snapshot in one message.
+/// Size of each snapshot chunk.
 const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
-/// openraft suggests one heartbeat's time for a call. A manager with a slow disk, a long way or much else to do needs longer.
+/// Minimum RPC timeout. openraft suggests one heartbeat interval, which is too short for slow disks, high
+/// latency or heavy load.
 const MIN_CALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// A large entry would be sent again for ever, so its size counts, too.
+/// Additional timeout per request byte. Without it, a large entry would time out and be resent forever.
 const TIMEOUT_PER_BYTE: Duration = Duration::from_micros(1);
-/// Pause before another call to a node that did not answer.
+/// Delay before retrying an unresponsive node.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Makes a [`Peer`] for each other manager. The peers of one node share a link. Snapshots have their own, so
-/// that they do not delay other calls.
+/// Factory for [`Peer`] clients. Clients for the same node share a link, except that snapshots use a separate
+/// one to avoid delaying other RPCs.
 #[derive(Clone)]
 pub struct Network {
     dialer: Dialer,
@@ -59,7 +60,7 @@ enum Purpose {
 }
 
 impl Network {
-    /// A network that uses this node's certificate.
+    /// Creates a network for the given store generation.
     pub fn new(dialer: Dialer, generation: u64) -> Self {
         Self { dialer, generation, links: Arc::default() }
     }
@@ -89,13 +90,13 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// One other manager.
+/// Raft client for one other manager.
 pub struct Peer {
     link: Arc<Link>,
     generation: u64,
 }
 
-/// The message before the bytes of a snapshot.
+/// Header message that precedes the snapshot chunks.
 #[derive(Serialize, Deserialize)]
 pub struct SnapshotHead {
     /// The leader's vote.
@@ -105,7 +106,7 @@ pub struct SnapshotHead {
 }
 
 impl Peer {
-    /// A client for the link. A link that was just opened gets the time limit of the call to connect.
+    /// Returns a gRPC client, waiting up to `limit` for a new link to connect.
     async fn client(&self, limit: Duration) -> Result<RaftClient<Channel>, RPCError<Types>> {
         let channel = self
             .link
@@ -117,7 +118,7 @@ impl Peer {
             .max_encoding_message_size(MAX_MESSAGE_BYTES))
     }
 
-    /// Tells the link how a call ended.
+    /// Updates the link's health from an RPC result.
     fn record_result<T>(&self, called: Result<Result<T, Status>, Elapsed>) -> Result<T, RPCError<Types>> {
         match called {
             Ok(Ok(reply)) => {
@@ -155,7 +156,7 @@ fn decode<T: DeserializeOwned>(payload: &Payload) -> Result<T, RPCError<Types>> 
     crate::json::from_slice(&payload.data).map_err(|e| RPCError::Network(NetworkError::new(&e)))
 }
 
-/// openraft waits before it calls a node again that did not answer.
+/// Maps an RPC failure to `Unreachable`, which makes openraft back off.
 fn failed(status: &Status) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::from_string(cause_of(status)))
 }
@@ -167,7 +168,7 @@ macro_rules! call {
         let limit = $option.hard_ttl().max(MIN_CALL_TIMEOUT)
             + TIMEOUT_PER_BYTE * u32::try_from(data.len()).unwrap_or(u32::MAX);
         let call = client.$method(request(Payload { data }, $self.generation, limit));
-        // The header tells the other node about the limit. The local timer also works if that node is gone.
+        // The timeout header only informs the peer. The local timer also covers a dead peer.
         let reply = $self.record_result(tokio::time::timeout(limit, call).await)?;
         decode(reply.get_ref())
     }};
@@ -182,7 +183,8 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let appended: AppendResponse = call!(self, append, rpc, option)?;
-        let impossible = || NetworkError::from_string("the follower sees a conflict at the start of the log");
+        let impossible =
+            || NetworkError::from_string("the follower reported a conflict at the start of the log");
         appended.result(rpc.prev_log_id, rpc.last_log_id()).ok_or_else(|| RPCError::Network(impossible()))
     }
 
@@ -225,7 +227,7 @@ impl RaftNetworkV2<Types> for Peer {
         }
     }
 
-    /// The link itself finds out when the node is back, so calling it costs nothing.
+    /// Returns a constant backoff. Retries are cheap because the link handles reconnection itself.
     fn backoff(&self) -> Option<Backoff> {
         Some(Backoff::new(std::iter::repeat(RETRY_DELAY)))
     }

@@ -1,14 +1,15 @@
-//! A novice: a manager that starts without a log, under an id that Raft may know from an earlier time.
+//! Keeps a manager that starts without a log from voting under an ID that Raft may already know.
 //!
-//! Raft relies on each member to keep its log and its vote. A node that was demoted and promoted again has
-//! neither. While the log is replayed to it, it first sees the memberships of its earlier time. So it would
-//! vote for candidates that lack committed changes. If it once was the only member, it would even become
-//! leader at once and undo them. The same is true for a node that has lost its log. So a manager that starts
-//! without a log draws an *incarnation*, and the leader writes it into the membership. Until the node finds
-//! its incarnation in its own log, it neither votes nor stands for election.
+//! Raft requires each member to retain its log and vote. A node that was demoted and promoted again, or that
+//! lost its log, has neither. During log replay it first sees its old memberships, so it could vote for
+//! candidates that lack committed entries. If it was once the only member, it could even elect itself and
+//! roll those entries back.
 //!
-//! This never withholds a vote that is needed. The leader makes the node a voter only after its log has
-//! passed the entry that names it.
+//! Such a manager therefore generates a random *incarnation*, which the leader records in the membership. The
+//! node neither votes nor campaigns until that incarnation appears in its own log.
+//!
+//! This never withholds a needed vote: the leader only promotes the node to voter after it has replicated
+//! that membership entry.
 
 use super::Raft;
 use crate::error::{Error, Result};
@@ -19,10 +20,10 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Name of the file which says that the node waits, with its incarnation.
+/// Marker file that holds the incarnation while the node waits for membership.
 const FILE: &str = "novice";
 
-/// Whether this manager is still waiting to become a member.
+/// Tracks whether this manager is still waiting to become a member.
 #[derive(Debug)]
 pub struct RejoinGuard {
     incarnation: String,
@@ -31,11 +32,11 @@ pub struct RejoinGuard {
 }
 
 impl RejoinGuard {
-    /// Reads the file in this folder. If there is none and the log is empty or missing (`beginning`), writes
-    /// one. Blocks.
+    /// Reads the marker file in `dir`. Creates it if it is missing and `beginning` indicates a blank log.
+    /// Performs blocking I/O.
     pub fn open(dir: &Path, beginning: bool) -> Result<Self> {
         let file = dir.join(FILE);
-        let operation = || format!("note the beginning in {}", file.display());
+        let operation = || format!("initialize the rejoin marker {}", file.display());
         let noted = match std::fs::read_to_string(&file) {
             Ok(noted) => Some(noted),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => None,
@@ -59,17 +60,18 @@ impl RejoinGuard {
         Ok(Self { incarnation, file, waiting })
     }
 
-    /// The incarnation for the membership. It is empty if the node already had its log.
+    /// Returns the incarnation to record in the membership, which is empty if the node already had a log.
     pub fn incarnation(&self) -> &str {
         &self.incarnation
     }
 
-    /// Whether the node's log does not yet name it as a member.
+    /// Returns whether the node's membership has yet to appear in its log.
     pub fn is_waiting(&self) -> bool {
         self.waiting.load(Ordering::Acquire)
     }
 
-    /// Waits until the log names this incarnation, then lets the node vote and be elected. Ends with Raft.
+    /// Waits for this incarnation to appear in the log, then enables voting and elections. Returns early if
+    /// Raft stops.
     pub async fn until_member(self: std::sync::Arc<Self>, raft: Raft, id: NodeId) {
         let mut metrics = raft.metrics();
         loop {
@@ -84,15 +86,15 @@ impl RejoinGuard {
         let this = std::sync::Arc::clone(&self);
         let forgotten = gantry_task::spawn_blocking(move || remove(&this.file)).await;
         if let Ok(Err(error)) = forgotten {
-            // The next start finds the file again. By then the log has the answer.
-            tracing::warn!(%error, "the note of a new manager stays");
+            // Harmless: on the next start, the log already contains the incarnation.
+            tracing::warn!(%error, "failed to remove the rejoin marker");
         }
         self.waiting.store(false, Ordering::Release);
         raft.runtime_config().elect(true);
-        tracing::debug!(node = %id, "the log names this manager: it votes");
+        tracing::debug!(node = %id, "membership confirmed in the Raft log; voting enabled");
     }
 
-    /// Removes the file of a folder, for recovery. Blocks.
+    /// Removes the marker file from `dir` during a recovery. Performs blocking I/O.
     pub fn forget(dir: &Path) -> Result<()> {
         remove(&dir.join(FILE))
     }
@@ -117,7 +119,7 @@ mod tests {
         let first = RejoinGuard::open(dir.path(), true).expect("open");
         assert!(first.is_waiting());
         assert_eq!(first.incarnation().len(), 24);
-        // The process died after its first write to the log. The file still counts.
+        // The marker still applies if the process crashed after its first log write.
         let again = RejoinGuard::open(dir.path(), false).expect("open");
         assert!(again.is_waiting());
         assert_eq!(again.incarnation(), first.incarnation());

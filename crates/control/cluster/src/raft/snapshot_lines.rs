@@ -1,4 +1,4 @@
-//! The text of a snapshot has line breaks in the lists of the state, so that all processors can read it:
+//! Snapshot encoding that breaks the state's arrays into lines so that they can be parsed in parallel:
 //!
 //! ```text
 //! {"format":2,"meta":{…},"state":{"index":7,"cluster":{…},"nodes":[
@@ -9,8 +9,8 @@
 //! ]}}
 //! ```
 //!
-//! It is still one JSON document, and so no new format: a manager of an older release reads it as a whole. What that one writes
-//! is a single line.
+//! The result is still one JSON document, so the format version is unchanged. Older releases parse it as a
+//! whole and write their snapshots as a single line.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -19,13 +19,12 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead, Write};
 use std::thread::{self, ScopedJoinHandle};
 
-/// Objects in one line.
 const OBJECTS_PER_LINE: usize = 500;
-/// The lists of the state are inside so many objects.
+/// Nesting depth of the state's arrays.
 const LIST_DEPTH: usize = 2;
-/// More lines at once would only wait for the thread that takes them.
+/// Maximum number of parser threads. More would only wait for the thread that merges their results.
 const MAX_THREADS: usize = 8;
-/// More memory than the objects of a usual line need.
+/// Heap preallocation in bytes, enough for the objects in a typical line.
 const LINE_CAPACITY: usize = 4 << 20;
 
 /// Writes a document whose last field is an object that ends with lists.
@@ -33,8 +32,8 @@ pub fn write(to: impl Write, document: &impl Serialize) -> io::Result<()> {
     Ok(document.serialize(&mut serde_json::Serializer::with_formatter(to, LineFormatter::default()))?)
 }
 
-/// Reads the first line as the document. Each line of a list is read as an object with only this list, and goes to `add`, in
-/// the order of the text.
+/// Parses the first line as the document, then each array line as an object containing only that array.
+/// Passes those parts to `add` in input order.
 pub fn read<D: DeserializeOwned, P: DeserializeOwned + Send>(
     text: impl BufRead,
     mut add: impl FnMut(&mut D, P),
@@ -71,13 +70,14 @@ pub fn read<D: DeserializeOwned, P: DeserializeOwned + Send>(
     })
 }
 
-/// The `"name":[` with which a line ends.
+/// Returns a line's trailing `"name":[`, if any.
 fn opening(line: &[u8]) -> Option<Vec<u8>> {
     line.ends_with(b"[").then(|| line.rsplit(|byte| *byte == b',').next().unwrap_or(line).to_vec())
 }
 
 fn parse<P: DeserializeOwned>(text: &[u8]) -> io::Result<P> {
-    // glibc grows the heap of a thread by what is asked for, so by one system call for each page. This asks for much at once.
+    // glibc grows a thread's heap only by the requested size, which costs one syscall per page. Grow it once
+    // up front.
     drop(std::hint::black_box(Vec::<u8>::with_capacity(LINE_CAPACITY)));
     Ok(crate::json::from_slice(text)?)
 }
@@ -89,9 +89,9 @@ fn join<P>(thread: ScopedJoinHandle<'_, io::Result<P>>) -> io::Result<P> {
 /// Compact JSON with line breaks.
 #[derive(Default)]
 struct LineFormatter {
-    /// Objects and lists that are open.
+    /// Current nesting depth of objects and arrays.
     depth: usize,
-    /// Objects so far in the state's present list.
+    /// Number of objects written to the current state array.
     count: usize,
 }
 
@@ -142,7 +142,7 @@ mod tests {
         state: S,
     }
 
-    /// The state of the release before, and so many jobs.
+    /// Builds a document from the previous release's state plus `jobs` jobs.
     fn document(jobs: usize) -> Document {
         let old = include_str!("../../../planner/tests/release/state.json");
         let mut state: State = serde_json::from_str(old).expect("a state");
@@ -197,7 +197,7 @@ mod tests {
         document.state.apply(document.state.index() + 1, now, &changes).expect("applied");
         let lines = read_back(&written(&document)).expect("in lines").state;
         let whole = document.state;
-        // The order of the changes follows the handles, which a snapshot does not keep.
+        // Compare as sets: the order of changes depends on handles, which snapshots do not preserve.
         let plan = |state| {
             let changes = gantry_planner::plan(state, now, &mut gantry_planner::Ids::new([1; 32])).changes;
             changes.iter().map(|change| format!("{change:?}")).collect::<std::collections::BTreeSet<_>>()

@@ -24,16 +24,16 @@ pub type SnapshotMeta = SnapshotMetaOf<Types>;
 /// A snapshot: its metadata, and the bytes of the file.
 pub type Snapshot = SnapshotOf<Types, Bytes>;
 
-/// The name under which the vault seals a snapshot.
+/// Keystore label for sealing snapshots.
 const SNAPSHOT_SEAL_LABEL: &str = "a snapshot of Raft";
-/// The newest version of the file's format. 3 has resources.
+/// Latest snapshot format version. Version 3 added resources.
 const FORMAT: u32 = 3;
-/// Where the last field of the file begins.
+/// Bytes that introduce `state`, the file's last field.
 const STATE_FIELD_PREFIX: &[u8] = br#","state":"#;
 /// Compression level of zstd. Snapshots are written often and read rarely.
 const COMPRESSION_LEVEL: i32 = 1;
 
-/// The content of a snapshot's file: compressed JSON, in [`snapshot_lines`].
+/// Contents of the snapshot file, stored as compressed JSON in the [`snapshot_lines`] layout.
 #[derive(Serialize, Deserialize)]
 struct SnapshotFile<S = State> {
     format: u32,
@@ -41,14 +41,14 @@ struct SnapshotFile<S = State> {
     state: S,
 }
 
-/// The state machine. Clones share everything.
+/// The Raft state machine. Clones share the same state.
 #[derive(Clone)]
 pub struct StateMachine {
     shared: Arc<Shared>,
 }
 
 struct Shared {
-    /// The state for readers.
+    /// The state visible to readers.
     state: RwLock<Arc<State>>,
     /// Index of the last log entry that readers can see.
     applied: watch::Sender<u64>,
@@ -56,7 +56,7 @@ struct Shared {
     disk: Disk,
 }
 
-/// The file of the last snapshot, sealed under the vault's data key. The methods block.
+/// The latest snapshot file, encrypted with the keystore's data key. Its methods perform blocking I/O.
 #[derive(Clone)]
 pub struct Disk {
     file: PathBuf,
@@ -64,7 +64,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// The snapshot of this folder.
+    /// Creates a handle to the snapshot in `dir`.
     pub fn new(dir: &Path, keystore: Keystore) -> Self {
         Self { file: dir.join("snapshot.json.zst"), keystore }
     }
@@ -106,7 +106,8 @@ struct Position {
 }
 
 impl StateMachine {
-    /// A machine with the snapshot of this disk. openraft would install that itself, and so write it once more. Blocks.
+    /// Creates a state machine from the snapshot on disk. Leaving this to openraft would needlessly rewrite
+    /// the snapshot. Performs blocking I/O.
     pub fn open(disk: Disk) -> Result<Self> {
         let saved = disk.read()?;
         let machine = Self {
@@ -123,12 +124,12 @@ impl StateMachine {
         Ok(machine)
     }
 
-    /// The present state.
+    /// Returns the current state.
     pub fn state(&self) -> Arc<State> {
         self.shared.state.read().clone()
     }
 
-    /// Follows the index of the last applied entry.
+    /// Subscribes to the index of the last applied entry.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.shared.applied.subscribe()
     }
@@ -174,20 +175,20 @@ impl StateMachine {
     }
 }
 
-/// The format that the cluster's feature version allows.
+/// Returns the newest snapshot format that the cluster's feature version allows.
 fn format_of(state: &State) -> u32 {
     if state.feature_version() == 0 { 2 } else { FORMAT }
 }
 
 fn encode(meta: SnapshotMeta, state: State) -> io::Result<Bytes> {
-    // JSON comes in pieces of a few bytes, and each call of the encoder costs more than that.
+    // Buffer the output: serde_json writes a few bytes at a time, and each encoder call has overhead.
     let mut encoder = io::BufWriter::new(zstd::Encoder::new(Vec::new(), COMPRESSION_LEVEL)?);
     snapshot_lines::write(&mut encoder, &SnapshotFile { format: format_of(&state), meta, state })?;
     Ok(encoder.into_inner()?.finish()?.into())
 }
 
 fn decode(bytes: &[u8]) -> io::Result<SnapshotFile> {
-    // This refuses a newer format.
+    // Rejects newer formats.
     decode_meta(bytes)?;
     let text =
         io::BufReader::with_capacity(zstd::zstd_safe::DCtx::out_size(), zstd::Decoder::with_buffer(bytes)?);
@@ -195,7 +196,7 @@ fn decode(bytes: &[u8]) -> io::Result<SnapshotFile> {
     Ok(SnapshotFile { format: file.format, meta: file.meta, state: file.state.finish() })
 }
 
-/// Reads only what stands before the state, which may be very large.
+/// Decodes only the metadata that precedes the potentially large state.
 fn decode_meta(bytes: &[u8]) -> io::Result<SnapshotMeta> {
     #[derive(Deserialize)]
     struct SnapshotHeader {
@@ -214,7 +215,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send
     gantry_task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
-/// Builds a snapshot of the state at one moment.
+/// Builder for a point-in-time snapshot.
 pub struct Builder {
     machine: StateMachine,
     state: Arc<State>,
@@ -258,7 +259,7 @@ impl RaftStateMachine<Types> for StateMachine {
     {
         while let Some((entry, responder)) = entries.try_next().await? {
             let applied = self.apply_entry(&entry);
-            // The state becomes visible before the answer, so that a client reads its own write.
+            // Publish before responding so that clients read their own writes.
             self.announce();
             if let Some(responder) = responder {
                 responder.send(applied);

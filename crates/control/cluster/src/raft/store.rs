@@ -23,11 +23,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// The log of a large cluster may have so many bytes for each task, which is a quarter of what a snapshot has. With a fixed limit, a
-/// cluster that grows would write little but snapshots.
+/// Log size allowance per task in large clusters, about a quarter of a task's snapshot size. With a fixed
+/// limit, snapshots would dominate a growing cluster's writes.
 const LOG_BYTES_PER_TASK: usize = 256;
 
-/// This manager's part in Raft.
+/// A manager's embedded Raft backend.
 pub struct Embedded {
     raft: Raft,
     machine: StateMachine,
@@ -35,12 +35,12 @@ pub struct Embedded {
     timing: Timing,
     id: NodeId,
     rejoin_guard: Arc<RejoinGuard>,
-    /// When another manager was last heard as the leader; initially the time of the start.
+    /// Time of the last message from a leader. Initially the startup time.
     heard: Mutex<Instant>,
 }
 
 impl Embedded {
-    /// Opens the store of this folder and takes part in Raft. The store is empty and passive until
+    /// Opens the store in `dir` and starts Raft. A new store stays empty and passive until
     /// [`Embedded::initialize`] is called or a leader adds this node.
     pub async fn open(
         dir: &Path,
@@ -51,8 +51,7 @@ impl Embedded {
         timing: Timing,
     ) -> Result<Self> {
         let (log_path, own, keys) = (dir.join("log.redb"), dir.to_owned(), keystore.clone());
-        // The novice's file must be written before the first write to the log. With a non-empty log, the node
-        // would not count as new.
+        // Write the rejoin marker before the first log write, after which the node would no longer look new.
         let log = blocking(move || {
             let log = Log::open(&log_path, keys)?;
             Ok((RejoinGuard::open(&own, log.is_blank())?, log))
@@ -79,37 +78,37 @@ impl Embedded {
         let member =
             Member { addr: addr.to_owned(), incarnation: self.rejoin_guard.incarnation().to_owned() };
         let members = BTreeMap::from([(self.id.clone(), member)]);
-        self.raft.initialize(members).await.map_err(|e| Error::from_cause("initialise Raft", &e))?;
-        // Nobody else can stand for election, so there is no need to wait for a timeout.
+        self.raft.initialize(members).await.map_err(|e| Error::from_cause("initialize Raft", &e))?;
+        // There are no other candidates, so skip the election timeout.
         self.raft.trigger().elect(false).await.map_err(|e| Error::from_cause("start the first election", &e))
     }
 
-    /// Whether this node is still waiting to become a member.
+    /// Returns the guard that tracks whether this node is waiting for membership.
     pub fn rejoin_guard(&self) -> &RejoinGuard {
         &self.rejoin_guard
     }
 
-    /// Raft itself, for the calls of other managers.
+    /// Returns the openraft handle, for serving RPCs from other managers.
     pub fn raft(&self) -> &Raft {
         &self.raft
     }
 
-    /// Records that another manager spoke as the leader, and that Raft accepted it.
+    /// Records that Raft accepted a message from the leader.
     pub fn heard_leader(&self) {
         *self.heard.lock() = Instant::now();
     }
 
-    /// Makes a snapshot of the present state, and removes the entries that it covers from the log.
+    /// Takes a snapshot and purges the log entries that it covers.
     pub async fn compact(&self) {
         compact(&self.raft).await;
     }
 
-    /// Reads Raft's metrics where they are. Every heartbeat of every node does that.
+    /// Reads the Raft metrics without cloning them, since this runs for every agent heartbeat.
     fn metrics<T>(&self, read: impl FnOnce(&RaftMetrics<Types>) -> T) -> T {
         read(&self.raft.metrics().borrow_watched())
     }
 
-    /// The time since the last sign of a leader with a majority.
+    /// Returns the time since the last evidence of a leader with quorum.
     fn silence(&self, metrics: &RaftMetrics<Types>) -> Duration {
         if metrics.state == ServerState::Leader {
             return metrics.last_quorum_acked.map_or(Duration::ZERO, |at| at.elapsed());
@@ -117,7 +116,7 @@ impl Embedded {
         self.heard.lock().elapsed()
     }
 
-    /// Whether this node leads, and a majority has answered within the election timeout.
+    /// Returns whether this node is the leader and a quorum has responded within twice the election timeout.
     fn leads(&self, metrics: &RaftMetrics<Types>) -> bool {
         let is_alone = metrics.membership_config.membership().voter_ids().count() <= 1;
         let is_backed = metrics.last_quorum_acked.is_some_and(|at| at.elapsed() < self.timing.election * 2);
@@ -127,7 +126,7 @@ impl Embedded {
     async fn remove_node(&self, id: &NodeId) {
         let change = ChangeMembers::RemoveNodes(BTreeSet::from([id.clone()]));
         if let Err(error) = self.raft.change_membership(change, false).await {
-            tracing::warn!(node = %id, error = %chain(&error), "a manager that could not be added stays a learner");
+            tracing::warn!(node = %id, error = %chain(&error), "failed to remove the learner left by an unsuccessful manager join");
         }
     }
 }
@@ -141,8 +140,7 @@ impl Backend for Embedded {
                 None => Ok(response.log_id.index()),
                 Some(refused) => Err(ProposeError::Refused(refused)),
             },
-            // A write that was not confirmed in time may still be committed later. The versions make a
-            // repetition harmless.
+            // A write that timed out may still be committed. Object versions make a retry safe.
             Err(_) | Ok(Err(RaftError::APIError(_))) => Err(ProposeError::NoLeader),
             Ok(Err(RaftError::Fatal(fatal))) => {
                 Err(ProposeError::Failed(format!("Raft stopped: {}", chain(&fatal))))
@@ -179,7 +177,7 @@ impl Backend for Embedded {
         })
     }
 
-    /// A leader that lost its majority, or that this node does not hear, does not count.
+    /// Returns the leader, unless it has lost quorum or contact with this node.
     fn elected(&self) -> Option<NodeId> {
         self.metrics(|metrics| {
             let leader = metrics.current_leader.as_ref()?;
@@ -202,7 +200,7 @@ impl Backend for Embedded {
             .trigger()
             .transfer_leader(successor)
             .await
-            .map_err(|e| Error::from_cause("hand over the leadership", &e))
+            .map_err(|e| Error::from_cause("transfer leadership", &e))
     }
 
     fn members(&self) -> Vec<RemoteManager> {
@@ -215,7 +213,7 @@ impl Backend for Embedded {
         self.metrics(|metrics| metrics.membership_config.membership().voter_ids().collect())
     }
 
-    /// Members count if they have answered the leader within twice the election timeout.
+    /// Returns the members that responded to the leader within twice the election timeout.
     fn reachable(&self) -> BTreeSet<NodeId> {
         let limit = self.timing.election * 2;
         self.metrics(|metrics| {
@@ -236,7 +234,7 @@ impl Backend for Embedded {
         !voters.is_empty() && alive > voters.len() / 2
     }
 
-    /// The manager is first a learner that catches up, then a voter.
+    /// Adds the manager as a learner and promotes it to voter once it has caught up.
     async fn add_member(&self, id: NodeId, addr: String, incarnation: String) -> Result<()> {
         let member = Member { addr, incarnation };
         let known = self.metrics(|metrics| metrics.membership_config.membership().get_node(&id).cloned());
@@ -244,18 +242,18 @@ impl Backend for Embedded {
             && !member.incarnation.is_empty()
             && known.incarnation != member.incarnation
         {
-            // The node has lost its old log, so neither its old votes nor the leader's idea of its log are
-            // valid.
+            // The node lost its log, so its old votes and the leader's replication progress for it are
+            // invalid.
             self.remove_member(&id).await?;
         } else if self.voters().contains(&id) {
             return Ok(());
         }
         let limit = Duration::from_secs(30);
-        let operation = || format!("add manager {id} at {}", member.addr);
+        let operation = || format!("failed to add manager {id} at {}", member.addr);
         let learner =
             tokio::time::timeout(limit, self.raft.add_learner(id.clone(), member.clone(), true)).await;
         if let Err(error) = outcome(learner, &operation()) {
-            // A learner that never caught up must not stay.
+            // Remove a learner that never caught up.
             self.remove_node(&id).await;
             return Err(error);
         }
@@ -267,7 +265,7 @@ impl Backend for Embedded {
         if !self.members().iter().any(|member| member.node_id == *id) {
             return Ok(());
         }
-        let operation = || format!("remove manager {id}");
+        let operation = || format!("failed to remove manager {id}");
         let limit = Duration::from_secs(10);
         if self.voters().contains(id) {
             let change = ChangeMembers::RemoveVoters(BTreeSet::from([id.clone()]));
@@ -302,14 +300,14 @@ impl Backend for Embedded {
     }
 }
 
-/// Follows the log's size, and makes a snapshot when it is large. A limit on the number of entries is not
-/// enough, because one specification may have a megabyte. Ends with the log.
+/// Compacts the log whenever it exceeds its size limit, until the log is closed. An entry count limit is not
+/// enough, because one spec can be 1 MB.
 async fn keep_small(raft: Raft, machine: StateMachine, mut size: watch::Receiver<usize>, largest: usize) {
     let is_large = |bytes: &usize| *bytes > largest.max(machine.state().tasks().len() * LOG_BYTES_PER_TASK);
     while size.wait_for(is_large).await.is_ok() {
         size.mark_unchanged();
         compact(&raft).await;
-        // Entries that could not be removed now may be removed later.
+        // Wait for the size to change before retrying entries that could not be purged.
         if size.changed().await.is_err() {
             return;
         }
@@ -327,7 +325,7 @@ async fn compact(raft: &Raft) {
         Ok::<_, Box<dyn std::error::Error + Send + Sync>>(())
     };
     if let Err(error) = done.await {
-        tracing::warn!(error = chain(&*error), "the Raft log is not made smaller");
+        tracing::warn!(error = chain(&*error), "failed to compact the Raft log");
     }
 }
 
@@ -340,7 +338,7 @@ fn outcome<T>(
     match result {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(Error::unavailable(format!("{operation}: {}", chain(&error)))),
-        Err(_) => Err(Error::unavailable(format!("{operation}: not done in time"))),
+        Err(_) => Err(Error::unavailable(format!("{operation}: timed out"))),
     }
 }
 
@@ -349,17 +347,17 @@ fn raft_config(timing: &Timing) -> openraft::Config {
     openraft::Config {
         cluster_name: "gantry".into(),
         heartbeat_interval: millis(timing.raft_heartbeat),
-        // A follower first waits for the end of the leader's lease, which is the maximum, and then for a time between the two.
-        // A second round only takes that second time. So two rounds end before a write gives up.
+        // A follower waits out the leader lease (the maximum) plus a random timeout in this range. A second
+        // round only adds another random timeout, so two rounds finish before a write times out.
         election_timeout_min: millis(timing.election / 2),
         election_timeout_max: millis(timing.election * 3 / 2),
         install_snapshot_timeout: 30_000,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(timing.snapshot_every),
         max_in_snapshot_log_to_keep: timing.snapshot_every / 5,
         enable_pre_vote: Some(true),
-        // A manager that has lost its log may tell the leader so before its novice's incarnation is in the
-        // membership. The leader then sends it everything from the start. Until its log names it, the manager
-        // neither votes nor stands for election (`novice`). What it acknowledges meanwhile, it really has.
+        // A manager that lost its log may report this before its new incarnation is in the membership, and
+        // the leader then replicates from the start. This is safe: the manager only acknowledges entries that
+        // it has, and `rejoin_guard` keeps it from voting or campaigning.
         allow_log_reversion: Some(true),
         ..openraft::Config::default()
     }

@@ -1,17 +1,17 @@
-//! The codec of all calls between nodes.
+//! The codec for all inter-node RPCs.
 
 use prost::Message;
 use std::marker::PhantomData;
 use tonic::codec::BufferSettings;
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
-/// A stream's buffer begins with so many bytes, and grows as needed. tonic's 8 KiB would be a quarter of what an agent costs the
-/// leader.
+/// Initial per-stream buffer size. tonic's 8 KiB default would account for a quarter of the leader's memory
+/// per agent.
 const INITIAL_BUFFER_BYTES: usize = 512;
-/// Messages that are ready are sent together up to this size, which is tonic's own.
+/// Size up to which ready messages are batched. Matches tonic's default.
 const YIELD_THRESHOLD: usize = 32 << 10;
 
-/// Protocol buffers, with small buffers.
+/// A Protobuf codec with small initial buffers.
 pub struct Codec<T, U>(PhantomData<(T, U)>);
 
 impl<T, U> Default for Codec<T, U> {

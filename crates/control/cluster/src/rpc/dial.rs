@@ -1,4 +1,4 @@
-//! Opens connections to other nodes. The certificate must name the role or the node that we want to reach.
+//! Outbound connections to other nodes. The peer's certificate must match the expected role or node ID.
 
 use crate::identity::tls::Credentials;
 use crate::rpc::socket::{self, ManagerAddr, Stream};
@@ -15,23 +15,21 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 
-/// How long it may take to open a connection. This is short, so that a path that works again is found within
-/// two seconds.
+/// Connection timeout, kept short so that a restored network path is detected within two seconds.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval between connection attempts. The kernel repeats a lost SYN only after one, three and seven
-/// seconds.
+/// Interval between connection attempts. The kernel only retransmits a lost SYN after 1, 3 and 7 seconds.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// A connection is closed if it stays silent for this long after a ping.
+/// Interval between HTTP/2 keepalive pings, and the timeout for their acknowledgment.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Largest message: an assignment or a Raft entry with many secrets.
+/// Maximum gRPC message size, large enough for an assignment or Raft entry with many secrets.
 pub const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
-/// The name that the certificate must have.
+/// The identity that a peer's certificate must match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Callee {
     /// Any manager of the cluster.
     Manager,
-    /// This node.
+    /// The node with the given ID.
     Node(NodeId),
 }
 
@@ -52,14 +50,14 @@ pub struct Dialer {
 }
 
 impl Dialer {
-    /// A dialer that uses the current certificate for every new connection. `own` is the place at which this
-    /// node itself listens.
+    /// Creates a dialer that uses the current certificate for each new connection. `own` is this node's local
+    /// listen address.
     pub fn new(credentials: Credentials, own: ManagerAddr) -> Self {
         Self { credentials, own }
     }
 
-    /// The place at which this node reaches a callee. It connects to itself directly: its advertised
-    /// address may belong to a router in front of it that does not let it back in.
+    /// Returns the address to dial for `callee`. A node dials itself locally, because its advertised address
+    /// may be behind a NAT without hairpinning.
     fn addr_of(&self, addr: &str, callee: &Callee) -> ManagerAddr {
         match callee {
             Callee::Node(id) if *id == self.credentials.current().identity.subject.node_id => {
@@ -69,13 +67,13 @@ impl Dialer {
         }
     }
 
-    /// A channel that connects on its first use, and again if the connection breaks.
+    /// Returns a channel that connects on first use and reconnects automatically.
     pub fn channel(&self, addr: &str, callee: &Callee) -> io::Result<Channel> {
         let credentials = self.credentials.clone();
         open(self.addr_of(addr, callee), callee, move || credentials.current().client.clone())
     }
 
-    /// A connection that is opened now.
+    /// Opens a new connection immediately.
     pub async fn connect(&self, addr: &str, callee: &Callee) -> io::Result<Channel> {
         let place = self.addr_of(addr, callee);
         let (endpoint, name) = target(&place, callee)?;
@@ -85,11 +83,13 @@ impl Dialer {
             async move { connect(&place, name, config).await.map(TokioIo::new) }
         });
         let connected = endpoint.connect_with_connector(connector).await;
-        connected.map_err(|e| io::Error::other(format!("connect to {place}: {}", crate::error::chain(&e))))
+        connected.map_err(|e| {
+            io::Error::other(format!("failed to connect to {place}: {}", crate::error::chain(&e)))
+        })
     }
 }
 
-/// A channel with a fixed TLS configuration, for joining nodes.
+/// Returns a channel with a fixed TLS configuration, for joining nodes.
 pub fn channel_with(addr: &str, callee: &Callee, config: Arc<ClientConfig>) -> io::Result<Channel> {
     open(ManagerAddr::Network(addr.to_owned()), callee, move || config.clone())
 }
@@ -108,16 +108,16 @@ fn open(
 
 fn target(place: &ManagerAddr, callee: &Callee) -> io::Result<(Endpoint, ServerName<'static>)> {
     let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidInput, text);
-    // HTTP needs an authority. Nobody reads that of a socket of this host.
+    // HTTP requires an authority, but it is ignored on a local socket.
     let addr = if let ManagerAddr::Network(addr) = place { addr } else { "localhost" };
     let endpoint = Endpoint::from_shared(format!("http://{addr}"))
-        .map_err(|e| invalid(format!("{addr} is no address: {e}")))?
+        .map_err(|e| invalid(format!("invalid address {addr}: {e}")))?
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(KEEP_ALIVE_TIMEOUT)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
     let name = ServerName::try_from(callee.name().to_owned())
-        .map_err(|e| invalid(format!("{} is no node id: {e}", callee.name())))?;
+        .map_err(|e| invalid(format!("invalid node ID {}: {e}", callee.name())))?;
     Ok((endpoint, name))
 }
 
@@ -126,16 +126,17 @@ async fn connect(
     name: ServerName<'static>,
     config: Arc<ClientConfig>,
 ) -> io::Result<TlsStream<Stream>> {
-    let stream =
-        reach(place).await.map_err(|e| io::Error::new(e.kind(), format!("connect to {place}: {e}")))?;
+    let stream = reach(place)
+        .await
+        .map_err(|e| io::Error::new(e.kind(), format!("failed to connect to {place}: {e}")))?;
     TlsConnector::from(config)
         .connect(name, stream)
         .await
-        .map_err(|e| io::Error::new(e.kind(), format!("TLS handshake with {place}: {e}")))
+        .map_err(|e| io::Error::new(e.kind(), format!("TLS handshake with {place} failed: {e}")))
 }
 
-/// Returns the first of several connection attempts that succeeds. A new attempt starts while the others
-/// still wait. A refusal is final.
+/// Starts staggered, overlapping connection attempts and returns the first result. A refused connection is
+/// not retried.
 async fn reach(place: &ManagerAddr) -> io::Result<Stream> {
     let mut attempts = FuturesUnordered::new();
     loop {

@@ -1,5 +1,4 @@
-//! Calls that only the leader answers, from nodes that know some managers. They ask one manager after the
-//! other, and follow hints to the leader.
+//! Client for leader-only RPCs. It tries the known managers in turn and follows redirects to the leader.
 
 use crate::config::RemoteManager;
 use crate::error::{Error, Result};
@@ -12,7 +11,7 @@ use std::sync::Arc;
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// The known managers, and the one that was the leader in the last call.
+/// An RPC client that tracks the known managers and the last known leader.
 #[derive(Clone)]
 pub struct LeaderClient {
     dialer: Dialer,
@@ -27,7 +26,7 @@ struct Shared {
 }
 
 impl LeaderClient {
-    /// Starts with these managers.
+    /// Creates a client with an initial list of managers.
     pub fn new(dialer: Dialer, managers: Vec<RemoteManager>) -> Self {
         Self { dialer, shared: Arc::new(Mutex::new(Shared { managers, ..Shared::default() })) }
     }
@@ -36,18 +35,18 @@ impl LeaderClient {
         self.shared.lock()
     }
 
-    /// The managers that are known.
+    /// Returns the known managers.
     pub fn managers(&self) -> Vec<RemoteManager> {
         self.lock().managers.clone()
     }
 
-    /// The manager that was the leader in the last call.
+    /// Returns the manager that served the last leader RPC.
     pub fn leader(&self) -> Option<RemoteManager> {
         self.lock().leader.clone()
     }
 
-    /// Replaces the known managers with those that the leader named. An empty list is ignored, because it
-    /// would cut off the node for ever.
+    /// Replaces the known managers and returns whether they changed. Ignores an empty list, which would
+    /// isolate the node permanently.
     pub fn learn(&self, managers: Vec<RemoteManager>) -> bool {
         let mut shared = self.lock();
         if managers.is_empty() || shared.managers == managers {
@@ -58,7 +57,7 @@ impl LeaderClient {
         true
     }
 
-    /// Forgets open connections, so that the next ones use a renewed certificate.
+    /// Drops cached connections so that new ones use the renewed certificate.
     pub fn reconnect(&self) {
         self.lock().channels.clear();
     }
@@ -77,19 +76,19 @@ impl LeaderClient {
         Ok(channel)
     }
 
-    /// A connection to one manager that no other call uses.
+    /// Opens a dedicated connection to `manager`.
     pub async fn connect(&self, manager: &RemoteManager) -> Result<Channel> {
         let connected = self.dialer.connect(&manager.addr, &Callee::Node(manager.node_id.clone())).await;
         connected.map_err(|e| Error::from_cause(format!("reach manager {}", manager.addr), &e))
     }
 
-    /// Asks the managers until one of them has an answer, whether it leads or not.
+    /// Tries each manager, leader or not, and returns the first successful response.
     pub async fn ask_each<T, F, Fut>(&self, ask: F) -> Result<T>
     where
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
     {
-        let mut last = Error::unavailable("no manager of the swarm is known to this node");
+        let mut last = Error::unavailable("this node has no known swarm managers");
         for manager in self.managers() {
             match ask(self.channel(&manager)?).await {
                 Ok(answer) => return Ok(answer),
@@ -102,8 +101,8 @@ impl LeaderClient {
         Err(last)
     }
 
-    /// Asks the managers until the leader answers. A manager that does not lead names the leader, and one
-    /// that does not answer is skipped. If the leader itself refuses, that is final.
+    /// Sends an RPC to the leader, following redirects and skipping unreachable managers. A rejection by the
+    /// leader is not retried.
     pub async fn call<T, F, Fut>(&self, ask: F) -> Result<T>
     where
         F: Fn(Channel) -> Fut,
@@ -114,7 +113,7 @@ impl LeaderClient {
             shared.leader.iter().cloned().chain(shared.managers.iter().cloned()).collect()
         };
         let mut asked: Vec<RemoteManager> = Vec::new();
-        let mut last = Error::unavailable("no manager of the swarm is known to this node");
+        let mut last = Error::unavailable("this node has no known swarm managers");
         while let Some(manager) = queue.pop_front() {
             if asked.contains(&manager) {
                 continue;

@@ -1,9 +1,7 @@
-//! A link: one connection to another manager. It connects and reconnects in the background, independently of
-//! calls.
+//! A link is a connection to another manager that reconnects in the background, independently of RPCs.
 //!
-//! Raft gives a call a few heartbeats' time at most. With a channel that connects only during a call, a call
-//! that gives up would also discard a half-finished handshake. A path that works again would be noticed only
-//! seconds later.
+//! Raft RPCs time out after a few heartbeat intervals. With a lazily connecting channel, each timeout would
+//! also abort the pending handshake, and recovery from a network outage would take seconds.
 
 use crate::rpc::dial::{Callee, Dialer};
 use crate::rpc::status::cause_of;
@@ -20,10 +18,10 @@ use tonic::transport::Channel;
 
 /// Interval between attempts to connect.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(300);
-/// Most attempts at the same time.
+/// Maximum number of concurrent connection attempts.
 const CONNECT_CONCURRENCY: usize = 4;
-/// If calls were made but none has succeeded for this long, the connection is replaced, because the kernel
-/// repeats lost packets at ever longer intervals.
+/// How long RPCs may keep timing out before the connection is replaced. Reconnecting is faster than waiting
+/// out TCP's retransmission backoff.
 const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a link has no connection.
@@ -35,25 +33,25 @@ pub enum LinkError {
     /// The last attempt to connect has failed.
     #[error("{0}")]
     Connect(Arc<io::Error>),
-    /// Calls have timed out.
-    #[error("no answer")]
+    /// RPCs have been timing out.
+    #[error("no response")]
     Unresponsive,
-    /// A call has failed in the transport.
+    /// An RPC failed with a transport error.
     #[error("{}", cause_of(.0))]
     Transport(Status),
 }
 
-/// A connection that maintains itself until it is dropped.
+/// A connection that reconnects automatically until it is dropped.
 pub struct Link {
     /// The connection, or the reason why there is none.
     connection: watch::Sender<Result<Channel, LinkError>>,
-    /// Time of the last answer.
+    /// Time of the last response.
     alive: Mutex<Instant>,
     _end: DropGuard,
 }
 
 impl Link {
-    /// Starts to connect. The link maintains its connection until it is dropped.
+    /// Creates a link and starts connecting in the background.
     pub fn open(dialer: Dialer, addr: String, callee: Callee) -> Arc<Self> {
         let connection = watch::Sender::new(Err(LinkError::Connecting(addr.clone())));
         let end = CancellationToken::new();
@@ -66,7 +64,7 @@ impl Link {
         self.alive.lock()
     }
 
-    /// The connection, as soon as it exists; an error with the reason if it does not come in time.
+    /// Waits up to `limit` for a connection. Returns the last connection error on timeout.
     pub async fn channel(&self, limit: Duration) -> Result<Channel, LinkError> {
         let mut connection = self.connection.subscribe();
         let made = async { connection.wait_for(Result::is_ok).await.is_ok() };
@@ -74,12 +72,12 @@ impl Link {
         connection.borrow().clone()
     }
 
-    /// Records that a call was answered.
+    /// Records that an RPC received a response.
     pub fn answered(&self) {
         *self.alive() = Instant::now();
     }
 
-    /// Records that a call got no answer in time.
+    /// Records an RPC timeout, and discards the connection if it has been unresponsive for too long.
     pub fn silent(&self) {
         let silence = self.alive().elapsed();
         if silence > UNRESPONSIVE_TIMEOUT {
@@ -89,7 +87,7 @@ impl Link {
 
     /// Discards the connection.
     pub fn broken(&self, reason: LinkError) {
-        // The next connection gets the full time for its first answer.
+        // Reset the timer so that the next connection gets the full timeout.
         self.answered();
         self.connection.send_if_modified(|connection| {
             let was = connection.is_ok();
@@ -118,8 +116,8 @@ impl Reconnector {
         }
     }
 
-    /// Connects. A new attempt starts while the earlier ones still wait. When a path works again, the first
-    /// packet of a new attempt arrives before the kernel repeats the packets of an old one.
+    /// Connects using overlapping attempts. After an outage, a fresh SYN gets through before the kernel
+    /// retransmits an old one.
     async fn connect(&self) -> Channel {
         let mut attempts = FuturesUnordered::new();
         loop {

@@ -1,4 +1,4 @@
-//! Accepts connections of other nodes. After the TLS handshake, every call can read the caller's certificate.
+//! Accepts TLS connections from other nodes and makes the caller's certificate available to each RPC.
 
 use crate::identity::Subject;
 use crate::identity::tls::{Credentials, STREAM_PROTOCOL};
@@ -22,19 +22,19 @@ use tonic::transport::server::Connected;
 
 /// A handshake that takes longer than this is aborted.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Finished handshakes that wait for the server.
+/// Number of established connections that can be queued for the server.
 const BACKLOG: usize = 64;
 
-/// The node at the other end.
+/// The remote end of a connection.
 #[derive(Debug, Clone)]
 pub struct Caller {
-    /// From its certificate; `None` for a joining node that has none yet.
+    /// Identity from the client certificate, or `None` for a joining node that has no certificate yet.
     pub subject: Option<Subject>,
-    /// The address that it calls from.
+    /// Remote socket address.
     pub addr: SocketAddr,
 }
 
-/// A connection that ends when the manager stops.
+/// An inbound connection that is aborted when the manager stops.
 pub struct Connection {
     stream: TlsStream<Stream>,
     caller: Caller,
@@ -49,8 +49,8 @@ impl Connected for Connection {
     }
 }
 
-/// Returns the gRPC connections, and the future that accepts them until `stop`. The address is in use until that
-/// future has ended. Streams from other nodes go to `handler`.
+/// Returns a stream of gRPC connections and the accept loop, which runs until `stop` and keeps the address
+/// bound until it finishes. Node streams are passed to `handler`.
 pub fn accept(
     listener: Listener,
     credentials: Credentials,
@@ -67,7 +67,7 @@ pub fn accept(
     (ReceiverStream::new(connections), accepting)
 }
 
-/// Accepts only streams, until `stop`. A worker does this at the address that it would have as a manager.
+/// Accepts only node streams, until `stop`. Workers run this on the address that they would use as a manager.
 pub async fn accept_streams(
     listener: Listener,
     credentials: Credentials,
@@ -84,7 +84,7 @@ pub async fn accept_streams(
     }
 }
 
-/// Accepts one stream. `origin` says in the log where the connection comes from.
+/// Accepts one node stream. `origin` identifies the peer in log messages.
 pub async fn accept_stream(stream: Stream, origin: String, credentials: Credentials, handler: StreamHandler) {
     let config = Arc::clone(&credentials.current().stream_server);
     if let Some((stream, subject)) = handshake(stream, &origin, config, &credentials).await {
@@ -101,8 +101,8 @@ async fn next(listener: &Listener, stop: &CancellationToken) -> Option<(Stream, 
         match accepted {
             Ok(accepted) => return Some(accepted),
             Err(error) => {
-                // Probably there are no free descriptors. Others get some time to close theirs.
-                tracing::warn!(%error, "accepting a connection of another node failed");
+                // Most likely out of file descriptors, so wait for some to be closed.
+                tracing::warn!(%error, "failed to accept a connection from another node");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
@@ -126,7 +126,8 @@ async fn accept_tls(
     drop(ready.send(Ok(Connection { stream, caller: Caller { subject, addr }, stopped })).await);
 }
 
-/// Returns the encrypted connection, and the holder of its certificate if the caller has one.
+/// Performs the TLS handshake and returns the connection and the client's identity, if it presented a
+/// certificate.
 async fn handshake(
     stream: Stream,
     addr: &str,
@@ -143,22 +144,22 @@ async fn handshake(
     let subject = subject
         .inspect_err(|error| tracing::warn!(%addr, %error, "another node's certificate is unusable"))
         .ok()?;
-    // Usually each cluster has its own CA. If an operator shares a CA, the organisation still separates the
-    // clusters.
+    // Each cluster normally has its own CA. If a CA is shared, the certificate's organization still separates
+    // the clusters.
     let cluster = &credentials.current().identity.subject.cluster_id;
     if subject.as_ref().is_some_and(|subject| subject.cluster_id != *cluster) {
-        tracing::warn!(%addr, "a node of another cluster was turned away");
+        tracing::warn!(%addr, "rejected a node from another cluster");
         return None;
     }
     Some((stream, subject))
 }
 
-/// Hands a stream to its service. Unlike gRPC, streams have nothing for a caller without a certificate.
+/// Passes a stream to `handler`. Unlike gRPC, streams always require a client certificate.
 async fn serve_stream(stream: TlsStream<Stream>, subject: Option<Subject>, handler: StreamHandler) {
     let Some(Subject { node_id, .. }) = subject else { return };
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, NodeStream::accept(stream, node_id.clone())).await {
         Ok(Ok(stream)) => handler(stream),
-        _ => tracing::debug!(node = %node_id, "another node has opened a stream without naming a service"),
+        _ => tracing::debug!(node = %node_id, "another node opened a stream without specifying a service"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Carries the bytes of a socket through a stream of messages, in both directions.
+//! Relays data in both directions between a socket and a gRPC stream.
 
 use crate::proto::Payload;
 use std::time::Duration;
@@ -7,31 +7,34 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tonic::Streaming;
 
-/// Bytes in one message.
+/// Maximum payload size per message.
 const CHUNK_BYTES: usize = 32 << 10;
-/// Messages that may wait for a slow reader.
+/// Number of messages buffered for a slow reader.
 pub const BACKLOG: usize = 4;
 
-/// How long the other side may take to end a connection after everything was said.
+/// How long to wait for the peer to close the stream after both directions reach EOF.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The other side is gone, so this one has to end, too.
+/// Error indicating that the peer has disconnected.
 struct Disconnected;
 
-/// Returns the name under which a node answers an invitation. It differs for a stream, so that the manager refuses a
-/// release that does not know streams, and would connect the other node to its API.
+/// Returns the name that a node presents when opening a tunnel.
+///
+/// Stream tunnels are prefixed so that the manager rejects older releases, which do not support streams and
+/// would expose their API to the other node instead.
 pub fn tunnel_name(tunnel: &str, is_stream: bool) -> String {
     if is_stream { format!("stream/{tunnel}") } else { tunnel.to_owned() }
 }
 
-/// Returns when both directions have ended, or when the other side is gone. An empty message ends one direction.
+/// Relays data until both directions reach EOF or the peer disconnects. An empty message signals EOF in one
+/// direction.
 pub async fn relay(socket: UnixStream, messages: mpsc::Sender<Payload>, mut incoming: Streaming<Payload>) {
     let (mut reader, mut writer) = socket.into_split();
     let send = async {
         let mut piece = vec![0; CHUNK_BYTES];
         loop {
             let count = tokio::select! {
-                // Whoever has closed the socket has said everything.
+                // Treat a read error on a closed socket as EOF.
                 count = reader.read(&mut piece) => count.unwrap_or(0),
                 () = messages.closed() => return Err(Disconnected),
             };
@@ -44,7 +47,7 @@ pub async fn relay(socket: UnixStream, messages: mpsc::Sender<Payload>, mut inco
     let receive = async {
         loop {
             let message = incoming.message().await.map_err(|_| Disconnected)?.ok_or(Disconnected)?;
-            // A program that reads no more may still write.
+            // Only half-close: a process that stopped reading may still write.
             if message.data.is_empty() || writer.write_all(&message.data).await.is_err() {
                 drop(writer.shutdown().await);
                 return Ok(());
@@ -54,7 +57,7 @@ pub async fn relay(socket: UnixStream, messages: mpsc::Sender<Payload>, mut inco
     if tokio::try_join!(send, receive).is_err() {
         return;
     }
-    // The last messages are still on their way. Who ends the call now cuts them off.
+    // Wait for the peer to close, because dropping the RPC now would discard in-flight messages.
     drop(messages);
     let rest = async { while let Ok(Some(_)) = incoming.message().await {} };
     drop(tokio::time::timeout(CLOSE_TIMEOUT, rest).await);

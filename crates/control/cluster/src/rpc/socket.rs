@@ -1,4 +1,4 @@
-//! Where a manager accepts connections, and streams to and from there.
+//! TCP and Unix socket transports for manager connections.
 
 use std::fmt;
 use std::io;
@@ -6,18 +6,17 @@ use std::net::{Ipv4Addr, SocketAddr};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_util::either::Either;
 
-/// Where a manager accepts connections.
+/// A manager's listen address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ManagerAddr {
-    /// An address: `host:port`.
+    /// A TCP address as `host:port`.
     Network(String),
-    /// An abstract socket (unix(7)), which only this host reaches. A cluster that no other node can join has no
-    /// open port.
+    /// A host-local abstract socket (unix(7)), used in single-node mode to avoid opening a port.
     Host(String),
 }
 
 impl ManagerAddr {
-    /// The name by which the kernel knows an abstract socket.
+    /// Returns the NUL-prefixed path of an abstract socket.
     fn abstract_name(name: &str) -> String {
         format!("\0{name}")
     }
@@ -32,10 +31,10 @@ impl fmt::Display for ManagerAddr {
     }
 }
 
-/// A connection in either way.
+/// A TCP or Unix socket connection.
 pub type Stream = Either<TcpStream, UnixStream>;
 
-/// Connects.
+/// Connects to `place`, setting `TCP_NODELAY` on TCP sockets.
 pub async fn connect(place: &ManagerAddr) -> io::Result<Stream> {
     match place {
         ManagerAddr::Network(address) => {
@@ -51,14 +50,14 @@ pub async fn connect(place: &ManagerAddr) -> io::Result<Stream> {
 
 /// A socket that accepts connections.
 pub enum Listener {
-    /// Of other nodes.
+    /// A TCP listener reachable by other nodes.
     Network(TcpListener),
-    /// Of this host alone.
+    /// A host-local Unix listener.
     Host(UnixListener),
 }
 
 impl Listener {
-    /// Binds the place, so that the user learns of an address in use. The caller then accepts connections.
+    /// Binds to `place`. Binding before the server starts lets an address conflict be reported to the user.
     pub async fn bind(place: &ManagerAddr) -> io::Result<Self> {
         match place {
             ManagerAddr::Network(address) => TcpListener::bind(address).await.map(Self::Network),
@@ -66,12 +65,12 @@ impl Listener {
         }
     }
 
-    /// The next connection, and the address that it comes from.
+    /// Accepts a connection and returns it with the peer address.
     pub async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         match self {
             Self::Network(listener) => {
                 let (stream, address) = listener.accept().await?;
-                // The peer may already be gone. The handshake notices that.
+                // This fails if the peer already disconnected, which the handshake will detect.
                 drop(stream.set_nodelay(true));
                 Ok((Either::Left(stream), address))
             }

@@ -1,5 +1,5 @@
-//! Errors between nodes: our error is sent completely in the details of a gRPC status, with the address of
-//! the leader if the caller should ask there.
+//! Conversion between cluster errors and gRPC statuses. The status details carry the full error and an
+//! optional redirect to the leader.
 
 use crate::config::RemoteManager;
 use crate::error::{Error, ErrorKind};
@@ -10,22 +10,22 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tonic::{Code, Request, Status};
 
-/// tonic's text for every failure of the transport.
+/// tonic's generic message for transport failures.
 const TRANSPORT_ERROR: &str = "transport error";
 
-/// An error as it is sent.
+/// Wire format of an error in the status details.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct WireError {
     error: Error,
     leader: Option<RemoteManager>,
 }
 
-/// The gRPC status for an error.
+/// Converts an error to a gRPC status.
 pub fn status(error: Error) -> Status {
     refusal(error, None)
 }
 
-/// The same, with the leader that the caller should ask, if this node knows one.
+/// Converts an error to a gRPC status that redirects the caller to `leader`, if given.
 pub fn refusal(error: Error, leader: Option<RemoteManager>) -> Status {
     let code = match error.kind {
         ErrorKind::NotFound => Code::NotFound,
@@ -45,7 +45,7 @@ pub fn refusal(error: Error, leader: Option<RemoteManager>) -> Status {
     Status::with_details(code, message, details.into())
 }
 
-/// The error in a status, and the leader that it names. A failure of the transport becomes `Unavailable`.
+/// Extracts the error and any leader redirect from a status. Transport failures become `Unavailable`.
 pub fn error_of(status: &Status) -> (Error, Option<RemoteManager>) {
     if let Ok(wire) = crate::json::from_slice::<WireError>(status.details()) {
         return (wire.error.upgraded(), wire.leader);
@@ -54,7 +54,7 @@ pub fn error_of(status: &Status) -> (Error, Option<RemoteManager>) {
         Code::PermissionDenied | Code::Unauthenticated => Error::denied(status.message()),
         Code::InvalidArgument | Code::OutOfRange => Error::invalid(status.message()),
         Code::Unimplemented if status.message().is_empty() => {
-            Error::unsupported("its release of Gantry is too old for this")
+            Error::unsupported("the remote node's Gantry release is too old for this request")
         }
         Code::Unimplemented => Error::unsupported(status.message()),
         _ => Error::unavailable(cause_of(status)),
@@ -62,13 +62,13 @@ pub fn error_of(status: &Status) -> (Error, Option<RemoteManager>) {
     (error, None)
 }
 
-/// Why a call failed, in words. tonic itself would print the names of its own types around the cause.
+/// Formats the cause of a failed RPC without tonic's type names.
 pub fn cause_of(status: &Status) -> String {
     let mut causes: Vec<String> = Vec::new();
     let mut next = std::error::Error::source(status);
     while let Some(cause) = next {
         let text = cause.to_string();
-        // Each layer may repeat the text of the one below. The outermost only says that the transport failed.
+        // Skip the generic outer message and causes that an outer layer already includes.
         if text != TRANSPORT_ERROR && !causes.iter().any(|known| known.contains(&text)) {
             causes.push(text);
         }
@@ -81,7 +81,7 @@ pub fn cause_of(status: &Status) -> String {
     }
 }
 
-/// Whether the transport failed, as opposed to a refusal by the other node.
+/// Returns whether `status` is a transport failure rather than an error from the peer.
 pub fn is_transport(status: &Status) -> bool {
     status.details().is_empty()
         && matches!(
@@ -90,7 +90,7 @@ pub fn is_transport(status: &Status) -> bool {
         )
 }
 
-/// Whether the call was not even sent, because there was no connection.
+/// Returns whether the RPC was never sent because connecting failed.
 pub fn never_connected(status: &Status) -> bool {
     let mut cause: Option<&(dyn std::error::Error + 'static)> = std::error::Error::source(status);
     while let Some(inner) = cause {
@@ -102,15 +102,15 @@ pub fn never_connected(status: &Status) -> bool {
     false
 }
 
-/// The holder of the caller's certificate. Refuses a caller without one.
+/// Returns the caller's identity, rejecting callers without a certificate.
 pub fn subject<T>(request: &Request<T>) -> Result<Subject, Status> {
     let caller = request.extensions().get::<Caller>();
-    caller
-        .and_then(|caller| caller.subject.clone())
-        .ok_or_else(|| status(Error::denied("Permission denied: this call needs a certificate of the swarm")))
+    caller.and_then(|caller| caller.subject.clone()).ok_or_else(|| {
+        status(Error::denied("Permission denied: this request requires a swarm node certificate"))
+    })
 }
 
-/// The holder of the caller's certificate, which must be a manager's.
+/// Returns the caller's identity, rejecting callers without a manager certificate.
 pub fn manager<T>(request: &Request<T>) -> Result<Subject, Status> {
     let subject = subject(request)?;
     if subject.role == NodeRole::Manager {
@@ -122,12 +122,13 @@ pub fn manager<T>(request: &Request<T>) -> Result<Subject, Status> {
 
 /// Parses JSON from another node.
 pub fn parse<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T, Status> {
-    crate::json::from_slice(bytes).map_err(|e| status(Error::invalid(format!("read {what}: {e}"))))
+    crate::json::from_slice(bytes)
+        .map_err(|e| status(Error::invalid(format!("failed to decode {what}: {e}"))))
 }
 
-/// Writes JSON for another node.
+/// Serializes a JSON payload for another node.
 pub fn json<T: Serialize>(value: &T, what: &str) -> Result<Vec<u8>, Status> {
-    serde_json::to_vec(value).map_err(|e| status(Error::internal(format!("write {what}: {e}"))))
+    serde_json::to_vec(value).map_err(|e| status(Error::internal(format!("failed to encode {what}: {e}"))))
 }
 
 #[cfg(test)]

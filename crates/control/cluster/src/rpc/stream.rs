@@ -1,8 +1,8 @@
 //! Byte streams from one node to a named service on another.
 //!
-//! A stream is a TLS connection between the two nodes, each with its own certificate. It goes directly to the peer's
-//! cluster port if that answers. Otherwise a manager relays it, and sees only ciphertext. After the handshake, the
-//! opener sends the name of the service, preceded by its length in one byte.
+//! A stream is a mutual TLS connection between the two nodes. It connects directly to the peer's cluster port
+//! if possible. Otherwise a manager relays it and sees only ciphertext. After the handshake, the client sends
+//! the service name, prefixed with a one-byte length.
 
 use crate::config::RemoteManager;
 use crate::error::{Error, Result};
@@ -30,19 +30,20 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsConnector, TlsStream};
 use tokio_stream::wrappers::ReceiverStream;
 
-/// How long it may take to open a stream directly, and through one manager.
+/// Timeout for opening a direct stream. `RELAY_TIMEOUT` applies to each relay attempt.
 const DIRECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RELAY_TIMEOUT: Duration = Duration::from_secs(20);
-/// For how long streams to a node are relayed at once after the direct path has timed out.
+/// How long to skip direct connections to a node after one timed out.
 const BLOCKED_FOR: Duration = Duration::from_secs(5 * 60);
-/// An idle direct stream is probed at this interval, and fails after so many probes without an answer.
+/// TCP keepalive interval for direct streams, which fail after `KEEPALIVE_PROBES` unanswered probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_PROBES: u32 = 4;
 
-/// Takes the streams that other nodes open.
+/// Callback for streams opened by other nodes.
 pub type StreamHandler = Arc<dyn Fn(NodeStream) + Send + Sync>;
 
-/// An authenticated and encrypted byte stream between this node and another. Writes are buffered until a flush.
+/// An authenticated and encrypted byte stream between this node and another. Writes are buffered until a
+/// flush.
 pub struct NodeStream {
     tls: Box<TlsStream<Stream>>,
     peer: NodeId,
@@ -50,12 +51,12 @@ pub struct NodeStream {
 }
 
 impl NodeStream {
-    /// Returns the node at the other end, as its certificate names it.
+    /// Returns the peer's node ID, as authenticated by its certificate.
     pub fn peer(&self) -> &NodeId {
         &self.peer
     }
 
-    /// Returns the name of the service that the opener has asked for.
+    /// Returns the service name requested by the client.
     pub fn service(&self) -> &str {
         &self.service
     }
@@ -74,7 +75,8 @@ impl NodeStream {
     }
 }
 
-/// Without this, a reader would wait for ever if the path breaks. A relay has the pings of HTTP/2.
+/// Enables TCP keepalive so that reads do not hang on a broken path. Relayed streams rely on HTTP/2 pings
+/// instead.
 fn keep_alive(stream: &Stream) -> io::Result<()> {
     if let Stream::Left(tcp) = stream {
         sockopt::set_socket_keepalive(tcp, true)?;
@@ -85,7 +87,7 @@ fn keep_alive(stream: &Stream) -> io::Result<()> {
     Ok(())
 }
 
-/// Opens streams to other nodes. Clones share what they learn about blocked paths.
+/// Opens streams to other nodes. Clones share the list of blocked direct paths.
 #[derive(Clone)]
 pub struct StreamDialer {
     credentials: Credentials,
@@ -100,35 +102,39 @@ impl StreamDialer {
         Self { credentials, calls, blocked: Arc::default() }
     }
 
-    /// Opens a stream to a service on `peer`. `addr` is where that node listens, or empty. A peer that does not have the
-    /// service closes the stream.
+    /// Opens a stream to `service` on `peer`. `addr` is the peer's listen address, or empty to use a relay.
+    /// The peer closes the stream if the service is unknown.
     pub async fn open(&self, peer: &NodeId, addr: &str, service: &str) -> Result<NodeStream> {
         let is_blocked = self.blocked.lock().get(peer).is_some_and(|since| since.elapsed() < BLOCKED_FOR);
         if !addr.is_empty() && !is_blocked {
             match timeout(DIRECT_TIMEOUT, self.open_directly(peer, addr, service)).await {
                 Ok(Ok(stream)) => return Ok(stream),
-                Ok(Err(error)) => tracing::debug!(%peer, %error, "open a stream directly"),
+                Ok(Err(error)) => {
+                    tracing::debug!(%peer, %error, "failed to open a direct stream; trying a relay")
+                }
                 Err(_) => {
                     self.blocked.lock().insert(peer.clone(), Instant::now());
                 }
             }
         }
-        // Every node that is up reaches the leader.
+        // Try the leader first, because every live node can reach it.
         let (leader, mut managers) = (self.calls.leader(), self.calls.managers());
         managers.sort_by_key(|manager| Some(manager) != leader.as_ref());
         let mut reason = "no manager is known".to_owned();
         for manager in managers {
             match timeout(RELAY_TIMEOUT, self.open_through(&manager, peer, service)).await {
                 Ok(Ok(stream)) => {
-                    tracing::info!(%peer, manager = %manager.addr, "a manager relays a stream to another node");
+                    tracing::info!(%peer, manager = %manager.addr, "relaying a node stream through a manager");
                     return Ok(stream);
                 }
                 Ok(Err(error)) => reason = error.message,
-                Err(_) => reason = format!("manager {} does not answer", manager.addr),
+                Err(_) => reason = format!("timed out waiting for manager {}", manager.addr),
             }
         }
         self.blocked.lock().remove(peer);
-        Err(Error::unavailable(format!("reach node {peer}, directly or through a manager: {reason}")))
+        Err(Error::unavailable(format!(
+            "failed to reach node {peer}, directly or through a manager: {reason}"
+        )))
     }
 
     async fn open_directly(&self, peer: &NodeId, addr: &str, service: &str) -> io::Result<NodeStream> {
@@ -144,12 +150,12 @@ impl StreamDialer {
         peer: &NodeId,
         service: &str,
     ) -> Result<NodeStream> {
-        // It has a connection of its own, so that it does not delay heartbeats.
+        // Use a dedicated connection to avoid delaying heartbeats.
         let mut client = TunnelsClient::new(self.calls.connect(manager).await?);
         let (near, far) = UnixStream::pair().map_err(|e| Error::from_cause("create a socket", &e))?;
         let (sender, messages) = mpsc::channel(BACKLOG);
         let hello = Payload { data: peer.as_str().as_bytes().to_vec() };
-        sender.send(hello).await.map_err(|e| Error::from_cause("name the peer", &e))?;
+        sender.send(hello).await.map_err(|e| Error::from_cause("send the peer ID", &e))?;
         let answer = client.relay(ReceiverStream::new(messages)).await;
         let incoming = answer.map_err(|status| error_of(&status).0)?.into_inner();
         gantry_task::spawn(relay(far, sender, incoming));
@@ -158,7 +164,7 @@ impl StreamDialer {
     }
 
     async fn handshake(&self, stream: Stream, peer: &NodeId, service: &str) -> io::Result<NodeStream> {
-        // A node's id is among the DNS names of its certificate.
+        // A node's certificate lists its ID as a DNS name.
         let name = ServerName::try_from(peer.to_string()).map_err(io::Error::other)?;
         let connector = TlsConnector::from(Arc::clone(&self.credentials.current().stream_client));
         let length = u8::try_from(service.len()).map_err(io::Error::other)?;

@@ -1,13 +1,13 @@
-//! A manager's files of its stores.
+//! On-disk layout of a manager's stores.
 //!
 //! ```text
-//! store.json               the present store, sealed; without it, that is generation 0 of the embedded store
+//! store.json               current store (encrypted); if absent, embedded generation 0
 //! raft/                    generation 0
-//! store-GENERATION/        a later one: Raft's log and snapshot, or a copy of the state in etcd
-//!   store.json             says that it is prepared whole
+//! store-GENERATION/        later generation: Raft log and snapshot, or a copy of the etcd state
+//!   store.json             marks the generation as fully prepared
 //! ```
 //!
-//! So one rename takes a manager from one store to the next.
+//! Switching stores is therefore a single atomic rename.
 
 use crate::backend::key::StoreKey;
 use crate::backend::{Seed, blocking, digest};
@@ -24,38 +24,38 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
 const FILE: &str = "store.json";
-/// The name under which the vault seals that file.
+/// Keystore label for sealing `store.json`.
 const SEAL_LABEL: &str = "the description of the store";
 const FORMAT: u32 = 1;
 const INITIAL_DIR: &str = "raft";
 const GENERATION_DIR_PREFIX: &str = "store-";
 
-/// All that a manager needs to take part in a store.
+/// The information that a manager needs to open a store.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Description {
-    /// The number of its generation.
+    /// Generation number.
     pub generation: u64,
-    /// The way into etcd; `None` for the embedded store.
+    /// etcd connection settings, or `None` for the embedded store.
     pub etcd: Option<Access>,
 }
 
 impl Description {
-    /// The store that a user names. Its generation is not known yet.
+    /// Describes a user-specified store whose generation is not known yet.
     pub fn asked(spec: &StoreSpec, key: StoreKey) -> Result<Self> {
         Ok(Self { generation: 0, etcd: Address::parse(spec)?.map(|_| Access { spec: spec.clone(), key }) })
     }
 
-    /// The same place, for the generation that begins with this seed.
+    /// Returns this description with the generation that starts from `seed`.
     pub fn with(self, seed: &Seed) -> Self {
         Self { generation: seed.state.index(), ..self }
     }
 
-    /// The store's name for people.
+    /// Returns the store URL for display.
     pub fn url(&self) -> &str {
         self.etcd.as_ref().map_or(EMBEDDED, |access| &access.spec.url)
     }
 
-    /// Checks that this node can write there.
+    /// Checks that this node can write to the store.
     pub async fn check(&self) -> Result<()> {
         match &self.etcd {
             Some(access) => etcd::Tree::new(access, self.generation)?.check().await,
@@ -63,7 +63,7 @@ impl Description {
         }
     }
 
-    /// Writes the part of a new generation that all managers share.
+    /// Creates a new generation's keys in etcd. Does nothing for the embedded store.
     pub async fn create_shared(&self, seed: &Seed) -> Result<()> {
         match &self.etcd {
             Some(access) => etcd::Tree::new(access, self.generation)?.initialize(seed).await,
@@ -71,11 +71,12 @@ impl Description {
         }
     }
 
-    /// Removes that part. A failure leaves only sealed data that nobody reads.
+    /// Deletes the generation's keys from etcd. A failure is only logged, as it just leaves unused encrypted
+    /// data.
     pub async fn remove_shared(&self) {
         let Some(access) = &self.etcd else { return };
         if let Err(error) = async { etcd::Tree::new(access, self.generation)?.remove().await }.await {
-            tracing::warn!(%error, generation = self.generation, "the keys of an unused store stay in etcd");
+            tracing::warn!(%error, generation = self.generation, "failed to delete an unused store's keys from etcd");
         }
     }
 }
@@ -86,7 +87,7 @@ struct DescriptionFile {
     store: Description,
 }
 
-/// The files of a node's stores. The methods that are not async block.
+/// A node's store files. Synchronous methods may perform blocking I/O.
 #[derive(Clone)]
 pub struct StoreDir {
     root: PathBuf,
@@ -94,17 +95,17 @@ pub struct StoreDir {
 }
 
 impl StoreDir {
-    /// The files below this folder.
+    /// Creates a handle to the store files under `root`.
     pub fn new(root: PathBuf, keystore: Keystore) -> Self {
         Self { root, keystore }
     }
 
-    /// The vault that seals them.
+    /// Returns the keystore that encrypts the files.
     pub fn keystore(&self) -> &Keystore {
         &self.keystore
     }
 
-    /// The folder of a generation.
+    /// Returns a generation's directory.
     pub fn dir(&self, generation: u64) -> PathBuf {
         self.root.join(if generation == 0 {
             INITIAL_DIR.to_owned()
@@ -113,31 +114,33 @@ impl StoreDir {
         })
     }
 
-    /// Returns the present store, makes its folder, and removes those of earlier ones.
+    /// Returns the current store, after creating its directory and removing those of older generations.
     pub fn open(&self) -> Result<Description> {
         let present = self.load(&self.root)?.unwrap_or_default();
         remove_dirs(&self.root, |generation| generation < present.generation)?;
         files::make_dir(&self.dir(present.generation))
-            .map_err(|e| Error::from_cause("prepare the folder of the store", &e))?;
+            .map_err(|e| Error::from_cause("create the store directory", &e))?;
         Ok(present)
     }
 
-    /// Makes a store the present one. There is no way back to an earlier generation.
+    /// Makes `store` the current store. Fails if it is an older generation.
     pub fn switch(&self, store: &Description) -> Result<()> {
         if self.load(&self.root)?.is_some_and(|present| present.generation > store.generation) {
             return Err(Error::precondition(
-                "another manager has repaired or restored the swarm meanwhile, and this one follows it",
+                "another manager repaired or restored the swarm concurrently, and this manager is \
+                 switching to that state",
             ));
         }
         self.save(&self.root, store)
     }
 
-    /// The store of this generation, if it is prepared.
+    /// Returns a generation's description if it is fully prepared.
     pub fn prepared(&self, generation: u64) -> Result<Option<Description>> {
         self.load(&self.dir(generation))
     }
 
-    /// Writes this node's part of a new generation, after [`Description::create_shared`]. Checks that the state reads back the same.
+    /// Writes a new generation's local files and verifies the state by reading it back. Call it after
+    /// [`Description::create_shared`].
     pub async fn prepare(&self, store: &Description, seed: &Seed) -> Result<()> {
         let planted = match &store.etcd {
             Some(access) => Some(etcd::Tree::new(access, store.generation)?.load().await?),
@@ -150,7 +153,7 @@ impl StoreDir {
                 generation != present && generation <= store.generation
             })?;
             let dir = store_dir.dir(store.generation);
-            files::make_dir(&dir).map_err(|e| Error::from_cause("prepare the folder of the store", &e))?;
+            files::make_dir(&dir).map_err(|e| Error::from_cause("create the store directory", &e))?;
             let expected = digest(&seed.state)?;
             let state = match store.etcd.as_ref().zip(planted) {
                 Some((access, replica)) => {
@@ -161,7 +164,7 @@ impl StoreDir {
             };
             if digest(&state)? != expected {
                 return Err(Error::internal(format!(
-                    "the state that is read back from {} differs",
+                    "the state read back from {} does not match what was written",
                     store.url()
                 )));
             }
@@ -170,7 +173,7 @@ impl StoreDir {
         .await
     }
 
-    /// Makes a generation that begins with this node alone. A failure leaves nothing in etcd.
+    /// Creates a generation with this node as its only member, cleaning up etcd on failure.
     pub async fn bootstrap(&self, store: &Description, seed: &Seed) -> Result<()> {
         let made = async {
             store.create_shared(seed).await?;
@@ -198,7 +201,7 @@ impl StoreDir {
     }
 
     fn save(&self, dir: &Path, store: &Description) -> Result<()> {
-        let operation = "write the description of the store";
+        let operation = "write the store description";
         let saved = DescriptionFile { format: FORMAT, store: store.clone() };
         let bytes = serde_json::to_vec(&saved).map_err(|e| Error::from_cause(operation, &e))?;
         let sealed = self.keystore.seal(SEAL_LABEL, &bytes).map_err(|e| Error::from_cause(operation, &e))?;
@@ -206,13 +209,14 @@ impl StoreDir {
     }
 }
 
-/// Removes all stores below a folder. Blocks.
+/// Removes all stores under `root`. Performs blocking I/O.
 pub fn wipe(root: &Path) -> Result<()> {
     remove_dirs(root, |_| true)?;
     remove(&root.join(FILE), |path| std::fs::remove_file(path))
 }
 
-/// Each folder disappears in one step, because a part of a log could be mistaken for a complete one.
+/// Removes the selected generations. Each directory is renamed first, so that a partially deleted log is
+/// never mistaken for a complete one.
 fn remove_dirs(root: &Path, is_unwanted: impl Fn(u64) -> bool) -> Result<()> {
     let gone = root.join("raft.gone");
     remove(&gone, |path| std::fs::remove_dir_all(path))?;

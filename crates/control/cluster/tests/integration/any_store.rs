@@ -102,7 +102,7 @@ async fn any_manager_answers_and_tasks_spread_over_all_nodes(store: Store) {
     let (one, two, three) = three(store).await;
     let worker = Machine::worker("four", &two).await;
     three.cluster.create_service(service("web", "image", 8)).await.expect("create at a follower");
-    // The manager that got the write sees its result at once.
+    // The manager that received the write sees its result immediately.
     three.cluster.service("web").await.expect("inspect");
     two.wait_running("web", 8).await;
     for machine in [&one, &two, &three, &worker] {
@@ -138,7 +138,7 @@ async fn any_manager_answers_and_tasks_spread_over_all_nodes(store: Store) {
     one.wait_running("web", 8).await;
 }
 
-/// Writes a line to each container, and waits until a reader has had every one of them once, and nothing else.
+/// Writes a line to each container's log and asserts that `logs` yields exactly those lines, once each.
 async fn hears(logs: &mut LogMessages, machines: &[&Machine], word: &str) {
     let mut expected = BTreeSet::new();
     for machine in machines {
@@ -194,7 +194,7 @@ async fn a_node_between_two_sessions_is_waited_for(store: Store) {
     let worker = Machine::worker("two", &one).await;
     one.cluster.create_service(service("web", "image", 2)).await.expect("create");
     one.wait_running("web", 2).await;
-    // The worker tries again within half a second. The questions come before that.
+    // The worker reconnects within half a second, and these requests arrive before it does.
     one.stop().await;
     one.start().await;
     let logs = async {
@@ -341,7 +341,7 @@ async fn nodes_are_promoted_and_demoted_and_the_last_manager_stays(store: Store)
     two.cluster.create_service(service("web", "image", 2)).await.expect("create at the new manager");
     one.wait_running("web", 2).await;
 
-    // This demotes the leader itself, which hands over first.
+    // Demoting the leader makes it transfer leadership first.
     set_role(&two, &one, NodeRole::Worker).await.expect("demote the leader");
     until("the other leads alone", WAIT_TIMEOUT, || async {
         leader_seen_by(&two).await == Some(two.id()) && two.cluster.info().remote_managers.len() == 1

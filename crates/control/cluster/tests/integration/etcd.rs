@@ -1,5 +1,4 @@
-//! Clusters with Debian's etcd as their store: faults of etcd, moves between the stores, and backups
-//! and repairs of both.
+//! Tests against Debian's etcd: etcd failures, store moves, and backup and repair on both backends.
 
 mod faults;
 mod recovery;
@@ -16,9 +15,9 @@ fn config(name: &str) -> DataSpec {
     DataSpec { name: name.into(), data: "eA==".into(), ..DataSpec::default() }
 }
 
-/// Three managers on a store, with a task of the service `web` on each.
+/// Starts three managers on `store`, each running one task of the `web` service.
 async fn three_on(store: StoreSpec) -> [Machine; 3] {
-    // Elections are as slow as in real life, because etcd takes its share of the processors.
+    // Use production election timeouts, because etcd competes for CPU.
     let timing = Timing { agent_heartbeat: Some(Duration::from_secs(2)), ..Timing::default() };
     let one = Machine::with("one", timing).await;
     one.bootstrap_on(store).await.expect("init");
@@ -49,7 +48,7 @@ async fn written(machine: &Machine) -> String {
     }
 }
 
-/// Waits until writes are refused with these words, and `info` has them, too.
+/// Waits until both write errors and `info` contain `words`.
 async fn refuses(machine: &Machine, words: &str) {
     until(&format!("{} says {words:?}", machine.name), WAIT_TIMEOUT * 2, || async {
         write(machine).await.is_err_and(|error| error.message.contains(words))
@@ -62,7 +61,7 @@ async fn configs(machine: &Machine) -> BTreeSet<String> {
     machine.cluster.configs().await.unwrap_or_default().into_iter().map(|config| config.spec.name).collect()
 }
 
-/// Waits until all these managers work with one store, which has these configs.
+/// Waits until all managers use the same store and have the named configs.
 async fn all_have(machines: &[Machine], names: impl IntoIterator<Item = String>) {
     let mut names: BTreeSet<String> = names.into_iter().collect();
     for machine in machines {
@@ -76,7 +75,7 @@ async fn all_have(machines: &[Machine], names: impl IntoIterator<Item = String>)
     }
 }
 
-/// The containers of `web` that were started first still run, and no other was started.
+/// Asserts that the original `web` containers are still running and that no others were started.
 fn undisturbed(machines: &[Machine]) {
     for machine in machines {
         let containers = &machine.containers;

@@ -23,7 +23,7 @@ async fn without_a_majority_reads_go_on_and_writes_fail_at_once() {
     let error = one.cluster.create_service(service("more", "image", 1)).await.expect_err("no majority");
     assert!(asked.elapsed() < Duration::from_secs(5), "{:?}", asked.elapsed());
     assert_eq!(error.kind, ErrorKind::Unavailable);
-    // After this time there can be no election any more.
+    // By now an election can be ruled out, so writes fail fast.
     let asked = Instant::now();
     one.cluster.create_service(service("more", "image", 1)).await.expect_err("no majority");
     assert!(asked.elapsed() < Duration::from_millis(500), "{:?}", asked.elapsed());

@@ -136,8 +136,7 @@ fn a_leader_that_is_cut_off_is_replaced_and_is_up_to_date_within_two_seconds_of_
         .await;
     });
     assert!(cut.elapsed() < Duration::from_secs(5), "{:?}", cut.elapsed());
-    // The leader that is cut off knows that it no longer leads. It refuses writes at once, and still answers
-    // reads.
+    // The partitioned leader has stepped down: it rejects writes immediately but still serves reads.
     one.run(|machine| async move {
         until("the minority knows", Duration::from_secs(5), || async {
             machine

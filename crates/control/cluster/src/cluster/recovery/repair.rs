@@ -1,4 +1,4 @@
-//! A repair: the cluster goes on from what this manager knows, without the managers or the etcd that are lost.
+//! Repair: rebuilds the cluster from this manager's state after losing other managers or etcd.
 
 use super::{Recovery, absent, summary};
 use crate::backend::key::StoreKey;
@@ -13,19 +13,24 @@ use futures_util::StreamExt;
 use gantry_model::store::RepairRequest;
 use gantry_planner::State;
 
-/// Who answers, this manager included, and who does not.
+/// The reachable managers, including this one, and the unreachable ones.
 struct ManagerProbe {
     present: Vec<(RemoteManager, StoreStatus)>,
     absent: Vec<RemoteManager>,
 }
 
 impl Cluster {
-    /// Repairs a cluster that can't write any more.
+    /// Repairs a cluster that can no longer commit writes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not a manager or has no state, the cluster still has a leader, another manager
+    /// has newer state, the target store is unusable, or the restart fails.
     pub async fn repair(&self, request: RepairRequest) -> Result<Recovery> {
         let _changing = self.shared.changing.lock().await;
         let (node, manager) = (self.inside()?, self.any_manager()?);
         let present = manager.store.description();
-        // An election may be going on.
+        // An election may be in progress.
         drop(manager.store.wait_leader(manager.store.leader_timeout()).await);
         let roll = ManagerProbe::run(&manager).await;
         roll.check(&manager)?;
@@ -39,7 +44,7 @@ impl Cluster {
         };
         place.check().await.map_err(|error| {
             Error::precondition(format!(
-                "nothing was repaired: {error}. To go on without it, name another etcd or \"embedded\" with --store"
+                "cannot repair the swarm: {error}; use --store to select another etcd cluster or \"embedded\""
             ))
         })?;
         let from_etcd = newer_in_etcd(&manager, &place).await;
@@ -47,7 +52,8 @@ impl Cluster {
         state = from_etcd.unwrap_or(state);
         if state.node(manager.store.id()).is_none() {
             return Err(Error::precondition(
-                "this manager has no state of the swarm: repair at another manager, or run `gantry swarm restore`",
+                "this manager has no swarm state: run the repair on another manager, or run `gantry swarm \
+                 restore`",
             ));
         }
         let recovery =
@@ -59,7 +65,8 @@ impl Cluster {
     }
 }
 
-/// The state in etcd, if only the way there was broken, and etcd has more than this manager.
+/// Returns the state in etcd if it is newer than this manager's, as can happen when only the connection was
+/// lost.
 async fn newer_in_etcd(manager: &Manager, place: &Description) -> Option<State> {
     let tree = Tree::new(place.etcd.as_ref()?, manager.store.description().generation).ok()?;
     let replica = tree.load().await.ok()?;
@@ -80,19 +87,21 @@ impl ManagerProbe {
         roll
     }
 
-    /// Refuses a repair that is not needed, or that would lose more here than elsewhere.
+    /// Rejects the repair if it is unnecessary or another manager has newer state.
     fn check(&self, manager: &Manager) -> Result<()> {
         let generation = manager.store.description().generation;
         let works = |it: &StoreStatus| it.leads && it.trouble.is_none() && it.store.generation >= generation;
         if let Some((leader, _)) = self.present.iter().find(|(_, it)| works(it)) {
             return Err(Error::precondition(format!(
-                "the swarm needs no repair: manager {} leads it. `gantry swarm store inspect` shows each manager",
+                "the swarm needs no repair: manager {} is the leader; run `gantry swarm store inspect` to \
+                 check each manager",
                 manager.name_of(leader)
             )));
         }
         if let Some(leader) = manager.store.leader().filter(|leader| self.absent.contains(leader)) {
             return Err(Error::precondition(format!(
-                "manager {} leads the swarm, but this one can't reach it: mend the network, or stop that manager first",
+                "manager {} is the leader but is unreachable from this node: fix the network or stop that \
+                 manager first",
                 manager.name_of(&leader)
             )));
         }
@@ -100,7 +109,7 @@ impl ManagerProbe {
         match self.present.iter().max_by_key(|(_, it)| rank(it)) {
             Some((other, best)) if rank(best) > rank(&manager.store_status()) => {
                 Err(Error::precondition(format!(
-                    "manager {} knows later changes than this one: run the repair there",
+                    "manager {} has newer state than this one: run the repair there",
                     manager.name_of(other)
                 )))
             }
@@ -108,8 +117,10 @@ impl ManagerProbe {
         }
     }
 
-    /// With Raft a majority has each acknowledged change, so any half of the voters includes one that has it. With etcd only
-    /// the leader of that time is sure to have it.
+    /// Returns whether the repair could lose acknowledged writes.
+    ///
+    /// With Raft, each one is stored on a quorum, so any half of the voters includes a copy. With etcd, only
+    /// the leader at the time is guaranteed to have it.
     fn may_lose(&self, manager: &Manager) -> bool {
         let voters = manager.store.voters();
         let sure =
@@ -121,16 +132,17 @@ impl ManagerProbe {
     }
 
     fn notes(&self, manager: &Manager, state: &State, may_lose: bool) -> Vec<String> {
-        let mut notes = vec![format!("The swarm goes on with {}.", summary(state))];
+        let mut notes = vec![format!("The repaired swarm has {}.", summary(state))];
         notes.push(match may_lose {
-            false => "No change that was acknowledged is lost.".to_owned(),
-            true => "Changes after that may be lost: the managers that answer can't be sure that they have all. Tasks of such \
-                     changes are stopped, and jobs may run again."
+            false => "No acknowledged changes are lost.".to_owned(),
+            true => "Later changes may be lost because the reachable managers may not have received them. Tasks created by those changes are stopped, and jobs may run again."
                 .to_owned(),
         });
         let others =
             self.present.iter().map(|(other, _)| other).filter(|other| other.node_id != *manager.store.id());
-        notes.extend(others.map(|other| format!("Manager {} answers, and follows.", manager.name_of(other))));
+        notes.extend(
+            others.map(|other| format!("Manager {} is reachable and will rejoin.", manager.name_of(other))),
+        );
         notes.extend(self.absent.iter().map(|other| absent(&manager.name_of(other))));
         notes
     }

@@ -1,4 +1,4 @@
-//! A restore: the cluster goes on with the state of a backup, or with that in an etcd whose managers are all lost.
+//! Restore: rebuilds the cluster from a backup, or from the state in etcd after all managers are lost.
 
 use super::{Backup, REJOIN_HINT, Recovery, absent, seconds, summary};
 use crate::backend::key::StoreKey;
@@ -24,17 +24,23 @@ use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
 use jiff::Timestamp;
 
-/// So many names are told in one sentence.
+/// Maximum number of names listed in one message.
 const MAX_LISTED_NAMES: usize = 10;
 const RBAC_RECORDS: &str = "Users, groups, roles, tokens and sockets";
-const ACCESS_CONTROL_OFF_WARNING: &str = "WARNING: the backup has no users, so this turns access control off. Everybody who can reach a node's socket, or has a client certificate, may do everything.";
+const ACCESS_CONTROL_OFF_WARNING: &str = "WARNING: the backup has no users, so this turns access control off. Anyone with access to a node's socket or with a client certificate will have full access.";
 const REVOKED_ACCESS_WARNING: &str =
     "WARNING: passwords, tokens and permissions that were revoked since the backup are valid again.";
 const DATA_LOSS_WARNING: &str =
     "All later changes are lost, their tasks are stopped, and jobs may run again.";
 
 impl Cluster {
-    /// Takes a manager's cluster back to a backup, or makes a node outside a cluster the manager of the one in the backup.
+    /// Restores a backup. On a manager, this rolls the cluster back; a node outside any cluster becomes the
+    /// manager of the restored cluster.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is a worker, the store key is missing or wrong, the backup is corrupt, the store is
+    /// unusable or still used by another manager, or the node fails to start.
     pub async fn restore(&self, request: RestoreRequest, backup: Vec<u8>) -> Result<Recovery> {
         let _changing = self.shared.changing.lock().await;
         match self.membership() {
@@ -53,7 +59,8 @@ impl Cluster {
         let key = StoreKey::parse(&self.store_key()?)?;
         if !request.key.is_empty() && StoreKey::parse(&request.key)? != key {
             return Err(Error::precondition(
-                "this node manages another swarm than that of the store key: check the key, or restore on a node outside any swarm",
+                "the store key belongs to a different swarm than this node: check the key, or restore on a \
+                 node outside any swarm",
             ));
         }
         let Source { mut state, name: source, .. } = read(&request, backup, &key).await?;
@@ -64,7 +71,7 @@ impl Cluster {
         keep_nodes(&mut state, &present)?;
         if state.node(manager.store.id()).is_none() {
             return Err(Error::precondition(
-                "the backup does not know this node: run `gantry swarm leave --force` first",
+                "this node is not in the backup: run `gantry swarm leave --force` first",
             ));
         }
         let place = match &request.store {
@@ -76,9 +83,12 @@ impl Cluster {
         let managers = self.store().await?.managers.into_iter().filter(|other| other.index == 0);
         notes.extend(managers.map(|other| absent(&format!("{} ({})", other.hostname, other.addr))));
         if present.resources().all::<Volume>().next().is_some() {
-            notes.push("Volumes keep their present data. A service that goes back runs its old version on that data.".into());
+            notes.push(
+                "Volumes keep their current data. A reverted service runs its old version on that data."
+                    .into(),
+            );
         }
-        notes.push("All later changes are lost, and jobs may run again. Nodes, join tokens and the swarm's settings stay.".into());
+        notes.push("All later changes are lost, and jobs may run again. Nodes, join tokens and swarm settings are kept.".into());
         let recovery = Recovery { url: place.url().to_owned(), may_lose: true, notes };
         if !request.dry_run {
             self.continue_with(&node, node.settings(), &state, place).await?;
@@ -89,7 +99,7 @@ impl Cluster {
     async fn restore_anew(&self, request: RestoreRequest, backup: Vec<u8>) -> Result<Recovery> {
         if request.key.is_empty() {
             return Err(Error::invalid(
-                "a node outside the swarm needs the key that `gantry swarm store key` printed",
+                "restoring on a node outside the swarm requires the key from `gantry swarm store key`",
             ));
         }
         let key = StoreKey::parse(&request.key)?;
@@ -113,11 +123,10 @@ impl Cluster {
         let may_lose = is_outdated || request.from.is_none();
         notes.push(match (&request.from, is_outdated) {
             (None, _) => DATA_LOSS_WARNING.to_owned(),
-            (_, true) => format!("The swarm has gone on in another store since then. {DATA_LOSS_WARNING}"),
-            _ => {
-                "Nothing is lost, unless the swarm was repaired into another store while this etcd was away."
-                    .into()
-            }
+            (_, true) => format!("The swarm has since moved to another store. {DATA_LOSS_WARNING}"),
+            _ => "Nothing is lost, unless the swarm was repaired into another store while this etcd cluster \
+                 was unavailable."
+                .into(),
         });
         notes.extend((may_lose && !state.rbac().is_empty()).then(|| REVOKED_ACCESS_WARNING.to_owned()));
         let hostname = self.shared.config.executor.describe().await.hostname;
@@ -127,7 +136,7 @@ impl Cluster {
         if !request.dry_run {
             self.enter_with(&state, &id, addresses, place).await?;
             let generation = self.any_manager()?.store.description().generation;
-            // Managers that come back must not go on with it.
+            // Keep returning managers from resuming the old generations.
             for tree in earlier {
                 tree.supersede(generation).await?;
             }
@@ -135,7 +144,8 @@ impl Cluster {
         Ok(recovery)
     }
 
-    /// Becomes the first manager of a new generation. The settings are written last, so a crash leaves the node outside.
+    /// Starts this node as the first manager of a new generation. Settings are written last, so a crash
+    /// leaves the node outside the cluster.
     async fn enter_with(
         &self,
         state: &State,
@@ -143,7 +153,7 @@ impl Cluster {
         addresses: Addresses,
         place: Description,
     ) -> Result<()> {
-        let record = state.cluster().ok_or_else(|| Error::invalid("the backup holds no swarm"))?;
+        let record = state.cluster().ok_or_else(|| Error::invalid("the backup contains no swarm"))?;
         let authority =
             Authority::from_parts(record.secrets.ca_certificate.clone(), record.secrets.ca_key.clone());
         let identity = first_identity(
@@ -172,12 +182,12 @@ impl Cluster {
     }
 }
 
-/// The state to go on with.
+/// The state to restore and its origin.
 struct Source {
     state: State,
-    /// How people know where it comes from.
+    /// Human-readable description of the origin.
     name: String,
-    /// It is known that a later generation has replaced it.
+    /// Whether a later generation is known to have superseded this state.
     is_outdated: bool,
 }
 
@@ -185,27 +195,33 @@ async fn read(request: &RestoreRequest, backup: Vec<u8>, key: &StoreKey) -> Resu
     let key = key.clone();
     let Some(from) = &request.from else {
         let Backup { made_at, state } = blocking(move || Backup::read(&backup, &key)).await?;
-        return Ok(Source { state, name: format!("The backup of {}", seconds(made_at)), is_outdated: false });
+        return Ok(Source {
+            state,
+            name: format!("The backup from {}", seconds(made_at)),
+            is_outdated: false,
+        });
     };
-    let access =
-        Description::asked(from, key)?.etcd.ok_or_else(|| Error::invalid("only an etcd can be read"))?;
+    let access = Description::asked(from, key)?
+        .etcd
+        .ok_or_else(|| Error::invalid("the store to restore from must be etcd"))?;
     let tree = abandoned(&access).await?;
     let tree =
         tree.ok_or_else(|| Error::invalid(format!("{} has no swarm with this store key", from.url)))?;
     let overview = tree.overview().await?;
     let state = State::clone(&tree.load_at(&overview).await?.state);
-    // A generation's number is above all indexes of those before it.
+    // A generation number is greater than every index in earlier generations.
     let is_outdated = overview.is_superseded() || moved_to(&state) > state.index();
     Ok(Source { state, name: from.url.clone(), is_outdated })
 }
 
-/// The swarm's last generation in an etcd, if it has one there. It must have no manager: two swarms would be one too many.
+/// Returns the swarm's latest generation in etcd, if any. Fails if it has a live manager, because restoring
+/// would then cause a split brain.
 async fn abandoned(access: &Access) -> Result<Option<Tree>> {
     let Some(tree) = Tree::newest(access).await? else { return Ok(None) };
     match tree.overview().await?.present() {
         None => Ok(Some(tree)),
         Some(id) => Err(Error::precondition(format!(
-            "manager {id} still works with {}: restore or repair at that manager, or name another store",
+            "manager {id} is still using {}: restore or repair on that manager, or specify another store",
             access.spec.url
         ))),
     }
@@ -214,10 +230,10 @@ async fn abandoned(access: &Access) -> Result<Option<Tree>> {
 fn apply(state: &mut State, changes: &[Change]) -> Result<()> {
     state
         .apply(state.index(), Timestamp::now(), changes)
-        .map_err(|e| Error::from_cause("adapt the backup", &e))
+        .map_err(|e| Error::from_cause("prepare the restored state", &e))
 }
 
-/// Removes the moves of volumes from an old state. Continued, one could delete a copy that is in use again.
+/// Removes volume moves from a restored state. Resuming one could delete a copy that is back in use.
 fn drop_volume_moves(old: &mut State) -> Result<()> {
     let moves = old.resources().of_kind(VolumeMove::KIND).iter();
     let changes: Vec<Change> =
@@ -225,7 +241,8 @@ fn drop_volume_moves(old: &mut State) -> Result<()> {
     apply(old, &changes)
 }
 
-/// Gives an old state the present nodes, volume records, moves of volumes and secrets of the cluster. A node that was removed must not be let in again.
+/// Copies the current nodes, volume records, volume moves and cluster secrets into a restored state, so that
+/// removed nodes are not readmitted.
 fn keep_nodes(old: &mut State, present: &State) -> Result<()> {
     let Some(record) = present.cluster() else { return Ok(()) };
     let gone = old.nodes().iter().filter(|node| present.node(&node.id).is_none());
@@ -242,11 +259,11 @@ fn keep_nodes(old: &mut State, present: &State) -> Result<()> {
     apply(old, &changes)
 }
 
-/// What a restore does to the present objects.
+/// Describes how restoring `old` changes the current objects.
 fn differences(old: &State, present: &State) -> Vec<String> {
     let mut sentences =
         compare("Services", old.services(), present.services(), |it| (&it.spec.name, it.spec_since));
-    // Networks, secrets and configs keep their contents for life.
+    // The contents of networks, secrets and configs are immutable.
     let same = Version::default();
     sentences
         .extend(compare("Networks", old.networks(), present.networks(), |it| (&it.network.spec.name, same)));
@@ -270,7 +287,8 @@ fn differences(old: &State, present: &State) -> Vec<String> {
     sentences
 }
 
-/// `describe` gives the name of an object, and the version of its content.
+/// Describes the removed, reverted and recreated objects of one kind. `describe` returns an object's name and
+/// content version.
 fn compare<T: Keyed>(
     kind: &str,
     old: &Table<T>,
@@ -292,41 +310,43 @@ fn compare<T: Keyed>(
     };
     let sentences = [
         sentence("are removed", present, &|it| !old.contains(it.key())),
-        sentence("go back", present, &|it| {
+        sentence("are reverted", present, &|it| {
             old.get(it.key()).is_some_and(|old| describe(old).1 != describe(it).1)
         }),
-        sentence("come back", old, &|it| !present.contains(it.key())),
+        sentence("are recreated", old, &|it| !present.contains(it.key())),
     ];
     sentences.into_iter().flatten().collect()
 }
 
-/// Chooses who this node is in the state, and says what becomes of the others. They trust a manager only under the id that they
-/// know for its address.
+/// Chooses this node's ID in the restored state and returns it with notes on how other nodes are affected.
+/// Nodes only trust a manager whose ID matches the one they have for its address.
 fn choose_node_id(state: &mut State, advertise: &str, hostname: &str) -> Result<(NodeId, Vec<String>)> {
     let managers = state.nodes().sorted().into_iter().filter(|node| node.spec.role == NodeRole::Manager);
     let managers: Vec<node::Node> = managers.map(|node| node::Node::clone(node)).collect();
     let addr = |node: &node::Node| node.manager_status.as_ref().map(|status| status.addr.clone());
     if let Some(own) = managers.iter().find(|node| addr(node).is_some_and(|addr| addr == advertise)) {
         let name = &own.description.hostname;
-        let place = format!("This node takes the place of manager {name}. The other nodes find it.");
+        let place = format!("This node replaces manager {name}. The other nodes reconnect automatically.");
         let others = managers.iter().filter(|node| node.id != own.id).map(|node| {
             let name = &node.description.hostname;
-            format!("Manager {name} is not asked. If it runs or comes back, {REJOIN_HINT}")
+            format!("Manager {name} is not contacted. If it is running or comes back, {REJOIN_HINT}")
         });
         return Ok((own.id.clone(), [place].into_iter().chain(others).collect()));
     }
     let known: Vec<String> = managers.iter().filter_map(addr).collect();
     let notes = vec![
         format!(
-            "The other nodes look for managers at {}, and this node is at {advertise}. They have to leave and join again.",
+            "The other nodes expect managers at {}, but this node is at {advertise}. They have to leave \
+             and join again.",
             known.join(", ")
         ),
-        "The managers there are not asked, and do not follow. If one still runs, there are two swarms."
+        "Managers at those addresses are not contacted and will not rejoin. If one is still running, there \
+         will be two swarms."
             .into(),
     ];
     let namesake =
         managers.iter().find(|node| node.description.hostname == hostname).map(|node| node.id.clone());
-    // Nor does this swarm follow theirs.
+    // Clear the old manager addresses so that this swarm never switches to their generation.
     let forget = |node| Change::force(Object::Node(Box::new(node::Node { manager_status: None, ..node })));
     let mut changes: Vec<Change> = managers.into_iter().map(forget).collect();
     let id = match namesake {

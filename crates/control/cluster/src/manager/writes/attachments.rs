@@ -1,5 +1,5 @@
-//! Attachments: containers outside services on cluster networks. Each is a task that belongs to its node from
-//! the beginning.
+//! Attachments of standalone containers to cluster networks. Each is a task that is assigned to its node at
+//! creation.
 
 use super::{commit, random};
 use crate::error::{Error, Result};
@@ -11,12 +11,12 @@ use gantry_planner::{Change, ClusterNetwork, Object, State, edit, find};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long to wait if there is no free address. The address of a container that was just removed becomes
-/// free when its node reports the end.
+/// How long to wait when no address is free. A removed container's address is only released once its node
+/// reports the task as stopped.
 const ADDRESS_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Attaches a container to a network. Returns when it has its address. A repeated request returns the same
-/// attachment, with the names of the last request.
+/// Attaches a container to a network and waits for its address. A repeated request returns the same
+/// attachment and updates its names.
 pub async fn attach(manager: &Manager, request: AttachRequest) -> Result<Reply> {
     let fresh = TaskId::from_random(random()?);
     let (task, network) = commit(manager, |state| {
@@ -54,11 +54,13 @@ pub async fn attach(manager: &Manager, request: AttachRequest) -> Result<Reply> 
             let name = &network.network.spec.name;
             Err(match reason {
                 // Repeating the request, here or at another manager, would not help.
-                Some(reason) => Error::precondition(format!("attach to network {name}: {reason}")),
-                None if waited => {
-                    Error::unavailable(format!("attach to network {name}: the attachment was removed"))
-                }
-                None => Error::unavailable(format!("attach to network {name}: no address was given in time")),
+                Some(reason) => Error::precondition(format!("failed to attach to network {name}: {reason}")),
+                None if waited => Error::unavailable(format!(
+                    "failed to attach to network {name}: the attachment was removed"
+                )),
+                None => Error::unavailable(format!(
+                    "failed to attach to network {name}: timed out waiting for an address"
+                )),
             })
         }
     }
@@ -91,7 +93,7 @@ fn check(network: &ClusterNetwork) -> Result<()> {
     let name = &network.network.spec.name;
     if network.network.spec.ingress {
         return Err(Error::denied(format!(
-            "network {name} is the routing mesh's; containers cannot join it"
+            "network {name} is reserved for the routing mesh; containers cannot join it"
         )));
     }
     if !network.network.spec.attachable {
@@ -119,7 +121,7 @@ fn existing(state: &State, request: &AttachRequest, network: &Arc<ClusterNetwork
 async fn give_up(manager: &Manager, task: TaskId) {
     let change = Change::Desire { task: task.clone(), state: TaskState::Remove };
     if let Err(error) = manager.store.propose(vec![change]).await {
-        tracing::warn!(%task, %error, "an attachment without an address stays behind");
+        tracing::warn!(%task, %error, "failed to remove an attachment that has no address");
     }
 }
 
@@ -128,7 +130,7 @@ pub async fn detach(manager: &Manager, node: &NodeId, task: TaskId) -> Result<Re
     commit(manager, |state| {
         let Some(known) = state.task(&task) else { return Ok((Vec::new(), Reply::Done)) };
         if known.node_id != *node || known.spec.network_attachment_spec.is_none() {
-            return Err(Error::denied(format!("task {task} is no attachment of node {node}")));
+            return Err(Error::denied(format!("task {task} is not a network attachment of node {node}")));
         }
         Ok((vec![Change::Desire { task: task.clone(), state: TaskState::Remove }], Reply::Done))
     })

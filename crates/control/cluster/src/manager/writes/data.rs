@@ -1,4 +1,4 @@
-//! Writes of secrets and configs.
+//! Write handlers for secrets and configs.
 
 use super::{commit, random};
 use crate::error::{Error, Result};

@@ -1,4 +1,4 @@
-//! Writes of the cluster's networks.
+//! Write handlers for cluster networks.
 
 use super::{commit, random};
 use crate::error::Result;
@@ -9,11 +9,11 @@ use gantry_model::network::{Network, NetworkSpec};
 use gantry_planner::{Change, ClusterNetwork, Object, ObjectRef, find, validate};
 use std::time::Duration;
 
-/// How long the reply may wait for the subnet, so that the client sees it at once. The planner assigns it in
-/// any case.
+/// How long to delay the reply so that the client sees the allocated subnet. Allocation continues after the
+/// timeout.
 const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Creates a network. Returns when it has its subnet.
+/// Creates a network and waits briefly for its subnet to be allocated.
 pub async fn create(manager: &Manager, spec: NetworkSpec) -> Result<Reply> {
     let id = NetworkId::from_random(random()?);
     commit(manager, |state| {
@@ -27,12 +27,12 @@ pub async fn create(manager: &Manager, spec: NetworkSpec) -> Result<Reply> {
     let allocated =
         changes.wait_for(|_| manager.store.read().network(&id).is_none_or(|network| network.is_allocated()));
     if tokio::time::timeout(ALLOCATION_TIMEOUT, allocated).await.is_err() {
-        tracing::warn!(network = %id, "a network has no subnet yet");
+        tracing::warn!(network = %id, "timed out waiting for subnet allocation");
     }
     Ok(Reply::Network(id))
 }
 
-/// Removes a network that nothing uses.
+/// Removes an unused network.
 pub async fn remove(manager: &Manager, id: &NetworkId) -> Result<Reply> {
     commit(manager, |state| {
         let network = find::network(state, id.as_str())?;

@@ -1,4 +1,4 @@
-//! Writes of nodes: labels, availability, role, and removal from the list.
+//! Write handlers for node labels, availability, role and removal.
 
 use super::commit;
 use crate::error::{Error, Result};
@@ -12,11 +12,10 @@ use gantry_planner::{Change, ClusterRecord, Object, ObjectRef, find, validate};
 use jiff::Timestamp;
 use std::time::Duration;
 
-/// Changes the specification of a node.
+/// Updates a node's spec.
 ///
-/// The version that the client read may be older than the object's, if only the managers have written to the
-/// object since (reachability, broken paths). A write is refused only if the specification itself has
-/// changed.
+/// `version` is only rejected as stale if the spec has changed since. Status updates by managers, such as
+/// reachability and broken data paths, do not conflict.
 pub async fn update(manager: &Manager, id: &NodeId, version: Version, spec: NodeSpec) -> Result<Reply> {
     commit(manager, |state| {
         let node = find::node(state, id.as_str())?;
@@ -39,7 +38,7 @@ pub async fn update(manager: &Manager, id: &NodeId, version: Version, spec: Node
     })
 }
 
-/// A majority of the managers that remain must answer.
+/// Checks that the remaining managers would have quorum without `node`.
 fn check_quorum(manager: &Manager, node: &Node) -> Result<()> {
     if manager.store.voters().contains(&node.id) && !manager.store.can_lose(&node.id) {
         return Err(Error::precondition(
@@ -49,13 +48,14 @@ fn check_quorum(manager: &Manager, node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Removes a node from the list. Its certificate is no longer accepted afterwards.
+/// Removes a node from the cluster and revokes its certificate.
 pub async fn remove(manager: &Manager, id: &NodeId, force: bool) -> Result<Reply> {
     let removed = commit(manager, |state| {
         let node = find::node(state, id.as_str())?;
         if manager.store.members().iter().any(|member| member.node_id == node.id) {
             return Err(Error::precondition(format!(
-                "node {} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal",
+                "node {} is a cluster manager and is a member of the raft cluster. It must be demoted to \
+                 worker before removal",
                 node.id
             )));
         }
@@ -72,19 +72,19 @@ pub async fn remove(manager: &Manager, id: &NodeId, force: bool) -> Result<Reply
     Ok(Reply::Done)
 }
 
-/// Key of the record which says that a node's certificate is revoked.
+/// Returns the key of a node's certificate revocation record.
 pub fn revocation(node: &NodeId) -> String {
     format!("revoked/{node}")
 }
 
-/// Records that a node was removed. Records are dropped once their certificates have expired anyway.
+/// Adds a revocation record for `node` and prunes records whose certificates have expired.
 fn revoke(record: &ClusterRecord, node: &NodeId) -> ClusterRecord {
     let mut record = record.clone();
     let now = Timestamp::now();
     let outdated = |until: &str| until.parse::<Timestamp>().is_ok_and(|until| until < now);
     record.secrets.other.retain(|name, until| !name.starts_with("revoked/") || !outdated(until));
-    // Certificates are valid for 90 days, or as long as the specification says. Twice that time also covers
-    // those that were signed before the specification changed.
+    // Keep the record for twice the certificate lifetime (at least 90 days) to cover certificates issued
+    // before the spec changed.
     let spec = u64::try_from(record.cluster.spec.ca_config.node_cert_expiry).unwrap_or(0);
     let life = Duration::from_nanos(spec).max(Duration::from_secs(90 * 24 * 3600)) * 2;
     record.secrets.other.insert(revocation(node), Time::from(now).after(life).to_string());

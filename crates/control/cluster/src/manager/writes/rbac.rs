@@ -1,5 +1,5 @@
-//! Writes of users, groups, roles, tokens and sockets. They are checked one after the other, so two administrators can't
-//! remove each other.
+//! Write handlers for users, groups, roles, tokens and sockets. Edits are serialized, so two administrators
+//! cannot remove each other.
 
 use super::commit;
 use crate::error::{Error, Result};
@@ -9,9 +9,9 @@ use gantry_planner::{Change, Object, ObjectRef};
 use gantry_rbac::Policy;
 use gantry_rbac::edit::{self, EditError, Step};
 
-/// Carries an edit out.
+/// Validates and atomically applies `steps`.
 pub async fn edit(manager: &Manager, steps: &[Step]) -> Result<Reply> {
-    // A new leader may not have applied the last edits of the one before.
+    // A new leader may not have applied the previous leader's last edits.
     manager.store.confirm().await?;
     commit(manager, |state| {
         let outcome = edit::apply(&Policy::new(state.rbac().iter().cloned()), steps, manager.store.now())?;

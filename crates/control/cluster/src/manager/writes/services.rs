@@ -1,4 +1,4 @@
-//! Writes of services: create, update, roll back, remove, and requests to jobs.
+//! Write handlers for creating, updating, rolling back and removing services, and for job actions.
 
 use super::{commit, random};
 use crate::error::{Error, Result};
@@ -24,7 +24,7 @@ pub async fn create(manager: &Manager, spec: ServiceSpec, trace: String) -> Resu
     .await
 }
 
-/// Gives a service a new specification, or its previous one.
+/// Updates a service's spec or rolls it back.
 pub async fn update(
     manager: &Manager,
     id: &ServiceId,
@@ -58,7 +58,7 @@ pub async fn update(
         warnings.extend(gantry_planner::volume::change::warnings(state, &service, &updated.spec));
         if is_job(&service.spec) && !is_job(&updated.spec) {
             warnings.push(format!(
-                "{} is no job any more: its containers run all the time, as those of any service",
+                "{} is no longer a job: its containers now run continuously, like those of any other service",
                 service.spec.name
             ));
         }
@@ -68,7 +68,7 @@ pub async fn update(
     .await
 }
 
-/// Removes a service. The planner ends its tasks.
+/// Removes a service. The planner then stops its tasks.
 pub async fn remove(manager: &Manager, id: &ServiceId) -> Result<Reply> {
     commit(manager, |state| {
         let service = find::service(state, id.as_str())?;
@@ -77,9 +77,9 @@ pub async fn remove(manager: &Manager, id: &ServiceId) -> Result<Reply> {
     .await
 }
 
-/// Takes the tasks of an outside scheduler.
+/// Launches tasks on behalf of an external scheduler.
 pub async fn launch(manager: &Manager, wanted: &Launch) -> Result<Reply> {
-    let seed = crate::identity::random().map_err(|e| Error::from_cause("make ids", &e))?;
+    let seed = crate::identity::random().map_err(|e| Error::from_cause("generate IDs", &e))?;
     super::change(manager, |state| offer::launch(state, wanted, manager.store.now(), &mut Ids::new(seed)))
         .await
 }

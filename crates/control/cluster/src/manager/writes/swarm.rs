@@ -1,4 +1,4 @@
-//! Writes of the cluster itself: its specification and its join tokens.
+//! Write handlers for the swarm spec and join tokens.
 
 use super::commit;
 use crate::config::{InitRequest, Rotate};
@@ -11,7 +11,7 @@ use gantry_model::service::Version;
 use gantry_model::swarm::SwarmSpec;
 use gantry_planner::{Change, ClusterRecord, Object, validate};
 
-/// Refuses settings that this version does not support, so that nobody believes that they are on.
+/// Rejects unsupported settings instead of silently ignoring them.
 pub fn offered(old: &SwarmSpec, new: &SwarmSpec) -> Result<()> {
     if new.ca_config.force_rotate != old.ca_config.force_rotate {
         return Err(Error::unsupported(
@@ -21,18 +21,19 @@ pub fn offered(old: &SwarmSpec, new: &SwarmSpec) -> Result<()> {
     Ok(())
 }
 
-/// The unlock key for a specification: none without autolock, otherwise the present key or a new one.
+/// Returns the unlock key for `spec`: empty without autolock, otherwise `present`, or a new key if that is
+/// empty or `rotate` is set.
 pub fn unlock_key(spec: &SwarmSpec, present: &str, rotate: bool) -> Result<String> {
     match (spec.encryption_config.auto_lock_managers, present) {
         (false, _) => Ok(String::new()),
         (true, present) if !present.is_empty() && !rotate => Ok(present.to_owned()),
         (true, _) => UnlockKey::generate()
             .map(|key| key.reveal())
-            .map_err(|e| Error::from_cause("make an unlock key", &e)),
+            .map_err(|e| Error::from_cause("generate an unlock key", &e)),
     }
 }
 
-/// Changes the specification, and replaces tokens and the unlock key.
+/// Updates the swarm spec and rotates the selected tokens and keys.
 pub async fn update(manager: &Manager, version: Version, spec: SwarmSpec, rotate: Rotate) -> Result<Reply> {
     commit(manager, |state| {
         let record = state.cluster().ok_or_else(Error::no_leader)?;
@@ -45,7 +46,7 @@ pub async fn update(manager: &Manager, version: Version, spec: SwarmSpec, rotate
         record.secrets.unlock_key =
             unlock_key(&record.cluster.spec, &record.secrets.unlock_key, rotate.manager_unlock_key)?;
         if rotate.worker_token || rotate.manager_token {
-            let operation = "make new join tokens";
+            let operation = "generate join tokens";
             let root =
                 ca::der_of(&record.secrets.ca_certificate).map_err(|e| Error::from_cause(operation, &e))?;
             let fresh = token::generate_pair(&root).map_err(|e| Error::from_cause(operation, &e))?;
@@ -61,7 +62,7 @@ pub async fn update(manager: &Manager, version: Version, spec: SwarmSpec, rotate
     .await
 }
 
-/// Gives a cluster that had no port the settings that other nodes will see.
+/// Applies the `swarm init` settings to a cluster that is leaving single-node mode.
 pub async fn open(manager: &Manager, request: &InitRequest, spec: SwarmSpec) -> Result<()> {
     commit(manager, |state| {
         let mut record = ClusterRecord::clone(state.cluster().ok_or_else(Error::no_leader)?);
@@ -69,7 +70,7 @@ pub async fn open(manager: &Manager, request: &InitRequest, spec: SwarmSpec) -> 
         cluster.spec = spec.clone();
         cluster.spec.encryption_config.auto_lock_managers |= request.auto_lock_managers;
         record.secrets.unlock_key = unlock_key(&cluster.spec, "", false)?;
-        // Networks that exist keep their subnets.
+        // Existing networks keep their subnets.
         cluster.default_addr_pool.clone_from(&request.default_addr_pool);
         if request.subnet_size != 0 {
             cluster.subnet_size = request.subnet_size;

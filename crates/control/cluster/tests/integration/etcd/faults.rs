@@ -1,4 +1,4 @@
-//! What can be wrong with an etcd, and with the way into it.
+//! Tests of etcd failures and connection problems.
 
 use super::{all_have, config, configs, refuses, three_on, undisturbed, write, written};
 use crate::lab::etcd::MEMBERS;
@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use gantry_cluster::{LocalNodeState, RepairRequest, StoreSpec, Timing};
 use gantry_model::secret::DataSpec;
 
-/// A config that can't be compressed.
+/// Builds a large, incompressible config.
 fn large(name: &str) -> DataSpec {
     let mut bytes = vec![0; 480_000];
     getrandom::fill(&mut bytes).expect("random bytes");
@@ -20,7 +20,7 @@ async fn any_one_member_may_die_or_hang() {
     let etcd = new_etcd(&[]);
     let machines = three_on(spec_of(&etcd)).await;
     let mut names = Vec::new();
-    // The managers begin with the first member, and then take the next.
+    // The managers start on the first member and fail over to the next.
     etcd.kill(0);
     names.push(written(&machines[1]).await);
     wait_for(|| etcd.revive());
@@ -37,7 +37,7 @@ async fn without_a_majority_of_etcd_reads_and_containers_go_on() {
     let before = written(&machines[2]).await;
     (0..2).for_each(|member| etcd.kill(member));
     for machine in &machines[..2] {
-        refuses(machine, &format!("{}: it has no majority", etcd.address(2))).await;
+        refuses(machine, &format!("{}: no quorum", etcd.address(2))).await;
         refuses(machine, &format!("waiting for etcd ({}: Connection refused", etcd.address(0))).await;
     }
     machines[2].stop().await;
@@ -73,7 +73,7 @@ async fn a_full_quota_is_told_and_passes() {
     let machines = three_on(spec_of(&etcd)).await;
     let mut names = Vec::new();
     let error = loop {
-        // History fills etcd, not the state.
+        // The quota is used up by revision history, not by live state.
         wait_for(|| etcd.fill());
         match write(&machines[1]).await {
             Ok(name) => names.push(name),
@@ -82,7 +82,7 @@ async fn a_full_quota_is_told_and_passes() {
         }
     };
     assert!(error.message.contains("etcdctl alarm disarm"), "{error}");
-    refuses(&machines[0], "waiting for room in etcd").await;
+    refuses(&machines[0], "etcd has exceeded its space quota").await;
     assert_eq!(machines[2].cluster.services().await.expect("reads go on").len(), 1);
     wait_for(|| {
         etcd.compact();
@@ -105,7 +105,7 @@ async fn the_log_stays_short_and_a_compacted_history_is_no_loss() {
     let etcd = one.etcd.get().expect("its etcd").clone();
     let mut two = Machine::manager("two", &one).await;
     two.stop().await;
-    // One specification that needs several requests, and a state that does.
+    // Both this spec and the state as a whole are too large for one etcd request.
     let mut wide = service("wide", "image", 1);
     wide.labels.extend(["a", "b"].map(|name| (name.to_owned(), large(name).data[..400_000].to_owned())));
     one.cluster.create_service(wide.clone()).await.expect("create");
@@ -135,7 +135,7 @@ async fn the_log_stays_short_and_a_compacted_history_is_no_loss() {
 async fn an_etcd_from_yesterday_is_not_believed() {
     let etcd = new_etcd(&[]);
     let mut machines = three_on(spec_of(&etcd)).await;
-    // This one knows no more than the backup. It must not lead with that.
+    // This manager's state is no newer than the backup, and it must not become leader with it.
     machines[2].stop().await;
     written(&machines[0]).await;
     wait_for(|| etcd.save());
@@ -145,12 +145,12 @@ async fn an_etcd_from_yesterday_is_not_believed() {
         machine.stop().await;
     }
     wait_for(|| etcd.restore());
-    // The copy of a large state is written rarely. The manager notices without it.
+    // Large states are copied rarely, so the rollback must be detected without the copy.
     for name in machines[0].stores() {
         drop(std::fs::remove_file(machines[0].dir.path().join(name).join("copy")));
     }
     machines[0].start().await;
-    refuses(&machines[0], "as after a restore from a backup").await;
+    refuses(&machines[0], "may have been restored from a backup").await;
     until("it halts the others", WAIT_TIMEOUT, || async {
         wait_for(|| etcd.keys()).iter().any(|key| key.ends_with("/halt"))
     })
@@ -159,7 +159,7 @@ async fn an_etcd_from_yesterday_is_not_believed() {
     machines[2].start().await;
     refuses(&machines[2], "etcd has lost changes that manager").await;
     let error = machines[2].cluster.repair(RepairRequest::default()).await.expect_err("it knows less");
-    assert!(error.message.contains("knows later changes than this one"), "{error}");
+    assert!(error.message.contains("has newer state than this one"), "{error}");
     machines[1].cluster.repair(RepairRequest::default()).await.expect("repair");
     all_have(&machines, [today]).await;
     machines[2].cluster.service("new").await.expect("today's service");
@@ -191,7 +191,7 @@ async fn etcd_holds_nothing_readable_and_what_is_changed_there_is_noticed() {
     let last = wait_for(|| etcd.keys()).into_iter().rfind(|key| key.contains("/log/")).expect("a record");
     wait_for(|| etcd.ctl(&["put", &last, "\u{1}forged, and long enough for a nonce and a tag"]));
     one.start().await;
-    refuses(&one, "it is damaged").await;
+    refuses(&one, "it is corrupt").await;
     wait_for(|| etcd.ctl(&["del", "--prefix", ""]));
     refuses(&one, "etcd has lost the swarm").await;
 }
@@ -219,14 +219,14 @@ async fn a_store_that_can_not_be_used_makes_no_swarm() {
     let cases = [
         (StoreSpec { url: good.url.clone(), ..StoreSpec::default() }, "does it expect TLS?"),
         (StoreSpec { ca_cert: other.ca_cert, ..good.clone() }, "invalid peer certificate"),
-        (StoreSpec { key: other.key, ..good.clone() }, "--store-cert with --store-key"),
+        (StoreSpec { key: other.key, ..good.clone() }, "--store-cert and --store-key pair"),
         (StoreSpec { url: other.url, ..good.clone() }, "Connection refused"),
         (StoreSpec { url: format!("{}/else", good.url), ..user("hush") }, "permission denied"),
         (user("hush!"), "invalid user ID or password"),
     ];
     futures_util::future::join_all(cases.map(refused)).await;
     assert_eq!(wait_for(|| etcd.keys()), [""; 0]);
-    // Tokens end with the members that gave them out.
+    // Auth tokens become invalid when the member that issued them restarts.
     let machines = three_on(user("hush")).await;
     (0..MEMBERS).for_each(|member| etcd.kill(member));
     wait_for(|| etcd.revive());

@@ -14,7 +14,7 @@ fn says(recovery: &Recovery, words: &str) {
     );
 }
 
-/// A new machine at the address of a lost one, and its request for a restore.
+/// Creates a replacement machine at the address of `lost`, along with its restore request.
 async fn successor(lost: &Machine, key: &str) -> (Machine, RestoreRequest) {
     let machine = Machine::at("new", lost.timing.clone(), lost.addr.clone()).await;
     let (listen_addr, advertise_addr) = (lost.addr.clone(), lost.addr.clone());
@@ -36,10 +36,10 @@ async fn a_lost_majority_is_repaired_and_follows_when_it_comes_back() {
     says(
         &plan,
         &format!(
-            "3 nodes, 1 service, 1 network, 0 secrets, 1 config; the last to change was config {before}"
+            "3 nodes, 1 service, 1 network, 0 secrets, 1 config; the last change was to config {before}"
         ),
     );
-    says(&plan, &format!("Manager two ({}) does not answer", machines[1].addr));
+    says(&plan, &format!("Manager two ({}) is unreachable", machines[1].addr));
     write(&machines[2]).await.expect_err("a plan changes nothing");
     assert_eq!(machines[2].cluster.repair(RepairRequest::default()).await, Ok(plan));
     let after = write(&machines[2]).await.expect("the next write");
@@ -49,7 +49,7 @@ async fn a_lost_majority_is_repaired_and_follows_when_it_comes_back() {
     })
     .await;
     assert_eq!(machines[2].cluster.store().await.expect("inspect").managers.len(), 3);
-    // These two are a majority of the old store.
+    // These two form a quorum in the old store.
     machines[0].start().await;
     machines[1].start().await;
     until("they are members again", WAIT_TIMEOUT, || async {
@@ -67,7 +67,7 @@ async fn a_lost_etcd_is_replaced_by_the_embedded_store() {
     (0..MEMBERS).for_each(|member| etcd.kill(member));
     refuses(&machines[0], "waiting for etcd").await;
     let error = machines[0].cluster.repair(RepairRequest::default()).await.expect_err("no etcd");
-    assert!(error.message.contains("with --store"), "{error}");
+    assert!(error.message.contains("use --store"), "{error}");
     let store = machines[0].cluster.store().await.expect("inspect");
     let best = store.managers.iter().max_by_key(|manager| manager.index).expect("a manager");
     let best = machines.iter().find(|machine| machine.id() == best.node_id).expect("its machine");
@@ -89,9 +89,9 @@ async fn goes_back_to_a_backup(store: StoreSpec) {
     machines[0].wait_running("new", 4).await;
     let restored = machines[2].cluster.restore(RestoreRequest::default(), backup).await.expect("restore");
     says(&restored, "Services that are removed: new.");
-    says(&restored, "Services that come back: web.");
+    says(&restored, "Services that are recreated: web.");
     says(&restored, &format!("Configs that are removed: {lost}."));
-    // The old leader may still be there, but what it acknowledges now would be lost.
+    // The old leader may still be running, but any write that it acknowledged now would be lost.
     let next = write(&machines[0]).await;
     until("all are members", WAIT_TIMEOUT, || async {
         machines[2].cluster.info().remote_managers.len() == 3
@@ -134,18 +134,23 @@ async fn a_new_machine_goes_on_from_a_backup_and_the_workers_find_it() {
     let (new, request) = successor(&one, &key).await;
     let with_key = |key: String| RestoreRequest { key, ..request.clone() };
     for (machine, request, backup, words) in [
-        (&new, with_key(String::new()), &backup[..], "needs the key"),
+        (&new, with_key(String::new()), &backup[..], "requires the key"),
         (&new, with_key("SWMKEY-1-x".into()), &backup[..], "invalid store key"),
-        (&new, with_key(other.cluster.store_key().expect("key")), &backup[..], "of another swarm"),
-        (&new, request.clone(), &backup[..backup.len() - 1], "it is damaged"),
-        (&new, request.clone(), &backup[..22], "did not write it"),
-        (&other, request.clone(), &backup[..], "manages another swarm"),
+        (
+            &new,
+            with_key(other.cluster.store_key().expect("key")),
+            &backup[..],
+            "backup: the store key belongs to a different swarm",
+        ),
+        (&new, request.clone(), &backup[..backup.len() - 1], "it is corrupt"),
+        (&new, request.clone(), &backup[..22], "was not created by"),
+        (&other, request.clone(), &backup[..], "different swarm than this node"),
     ] {
         let error = machine.cluster.restore(request, backup.to_vec()).await.expect_err(words);
         assert!(error.message.contains(words), "{words}: {error}");
         assert_eq!(new.cluster.info().local_node_state, LocalNodeState::Inactive);
     }
-    says(&new.cluster.restore(request, backup).await.expect("restore"), "takes the place of manager one");
+    says(&new.cluster.restore(request, backup).await.expect("restore"), "replaces manager one");
     new.cluster.create_service(service("more", "image", 2)).await.expect("create");
     until("the worker gets new tasks", WAIT_TIMEOUT, || async { worker.containers.running().len() > 1 })
         .await;
@@ -160,11 +165,11 @@ async fn etcd_and_the_key_are_enough_when_all_managers_are_lost() {
     let (new, request) = successor(&one, &one.cluster.store_key().expect("key")).await;
     let request = RestoreRequest { from, ..request };
     let error = new.cluster.restore(request.clone(), Vec::new()).await.expect_err("a manager runs");
-    assert!(error.message.contains("still works with"), "{error}");
+    assert!(error.message.contains("is still using"), "{error}");
     let trial = RestoreRequest { from: None, store: request.from.clone(), ..request.clone() };
     let error =
         new.cluster.restore(trial, one.cluster.backup().await.expect("backup")).await.expect_err("the same");
-    assert!(error.message.contains("still works with"), "{error}");
+    assert!(error.message.contains("is still using"), "{error}");
     one.stop().await;
     until("it is restored", WAIT_TIMEOUT, || async {
         let restored = new.cluster.restore(request.clone(), Vec::new()).await;
@@ -245,6 +250,6 @@ async fn an_etcd_that_the_swarm_has_left_is_known_to_be_outdated() {
     until("the old lease has ended", WAIT_TIMEOUT, || async { plan().await.is_ok() }).await;
     let plan = plan().await.expect("a plan");
     assert!(plan.may_lose);
-    says(&plan, "has gone on in another store");
-    says(&plan, "If one still runs, there are two swarms");
+    says(&plan, "has since moved to another store");
+    says(&plan, "If one is still running, there will be two swarms");
 }

@@ -1,4 +1,4 @@
-//! Moves of the state between the stores, whole and interrupted.
+//! Tests of completed and interrupted store moves.
 
 use super::{all_have, three_on, undisturbed, write, written};
 use crate::lab::{Machine, WAIT_TIMEOUT, new_etcd, set_role, spec_of, until, wait_for};
@@ -7,7 +7,7 @@ use gantry_model::node::NodeRole;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Writes at a manager for as long as other work takes. Returns the names of the writes that were acknowledged.
+/// Writes continuously through `machine` while `work` runs, and returns the names of the acknowledged writes.
 async fn while_writing(machine: &Machine, work: impl Future<Output = ()>) -> Vec<String> {
     let (is_done, mut names) = (AtomicBool::new(false), Vec::new());
     let writing = async {
@@ -48,7 +48,7 @@ async fn the_state_moves_there_and_back_while_it_is_written() {
     undisturbed(&machines);
     assert_eq!(machines[2].cluster.service("web").await.expect("inspect").version, web.version);
     assert!(machines.iter().all(|machine| machine.stores().len() == 2), "{:?}", machines[0].stores());
-    // It is a Raft like any other: it bears a loss, and takes a new member.
+    // The new Raft store tolerates a member failure and accepts a new member.
     machines[0].stop().await;
     let name = written(&machines[1]).await;
     all_have(&[Machine::manager("four", &machines[1]).await], [name]).await;
@@ -59,25 +59,25 @@ async fn a_move_that_can_not_be_made_leaves_the_old_store() {
     let etcd = new_etcd(&[]);
     let mut machines = three_on(StoreSpec::default()).await;
     let error = machines[1].cluster.move_store(StoreSpec::default(), false).await.expect_err("no move");
-    assert!(error.message.contains("in the embedded store already"), "{error}");
-    // One manager can't write its part.
+    assert!(error.message.contains("already in the embedded store"), "{error}");
+    // Prevent one manager from writing its store files.
     let obstacle = machines[2].dir.path().join("raft.gone");
     std::fs::write(&obstacle, "").expect("a file in the place of a folder");
     let error = machines[1].cluster.move_store(spec_of(&etcd), false).await.expect_err("no move");
-    assert!(error.message.contains("stays where it is: manager three"), "{error}");
+    assert!(error.message.contains("remains in the current store: manager three"), "{error}");
     assert_eq!(wait_for(|| etcd.keys()), [""; 0]);
     std::fs::remove_file(obstacle).expect("remove");
 
     machines[2].stop().await;
     let error = machines[1].cluster.move_store(spec_of(&etcd), false).await.expect_err("no move");
-    assert!(error.message.contains("demote one that is gone"), "{error}");
+    assert!(error.message.contains("demote any that are permanently lost"), "{error}");
     assert_eq!(machines[0].cluster.store().await.expect("inspect").generation, 0);
     set_role(&machines[0], &machines[2], NodeRole::Worker).await.expect("demote");
     until("the move is made without it", WAIT_TIMEOUT, || async {
         machines[1].cluster.move_store(spec_of(&etcd), false).await.is_ok()
     })
     .await;
-    // It comes back with the log of a store that is no more.
+    // The node returns with the log of a superseded store.
     set_role(&machines[0], &machines[2], NodeRole::Manager).await.expect("promote");
     machines[2].start().await;
     all_have(&machines, []).await;
@@ -88,7 +88,7 @@ async fn a_leader_that_stops_at_any_moment_of_a_move_loses_nothing() {
     let etcd = new_etcd(&[]);
     let mut machines = three_on(StoreSpec::default()).await;
     let mut names = Vec::new();
-    // The moments are known by the files of the leader: a folder for the new store, the description in it, the switch.
+    // Detect each phase from the leader's files: the new store directory, its description, and the switch.
     for files in [1, 2, 3, 1, 2, 3] {
         until("all managers work", WAIT_TIMEOUT, || async {
             let store = machines[0].cluster.store().await.expect("inspect");

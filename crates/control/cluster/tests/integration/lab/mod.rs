@@ -1,5 +1,4 @@
-//! A test lab: clusters of several nodes in one process, on loopback addresses, with an executor that only
-//! pretends to run tasks.
+//! Test harness that runs multi-node clusters in one process, using loopback addresses and a fake executor.
 
 #![allow(dead_code)]
 
@@ -48,7 +47,7 @@ pub struct Containers {
 }
 
 impl Containers {
-    /// Ends a container as if its process had ended.
+    /// Simulates a container's process exiting with `code`.
     pub fn exit(&self, task: &TaskId, code: i64) {
         if let Some(state) = self.all.lock().unwrap().get(task) {
             state.send_replace(FakeContainer::Exited(code));
@@ -75,8 +74,8 @@ impl Containers {
     }
 }
 
-/// Pretends to run tasks. The image controls the result: `reject` cannot be prepared, and `exit:N` ends at
-/// once.
+/// Simulates tasks. The image name controls the result: `reject` fails to prepare, and `exit:N` exits
+/// immediately.
 pub struct FakeExecutor {
     hostname: String,
     containers: Arc<Containers>,
@@ -225,38 +224,38 @@ impl TaskController for FakeController {
     }
 }
 
-/// An address that nobody else has, so that no outgoing connection takes a port while its server restarts.
+/// Returns a unique loopback address, so that no outgoing connection takes a server's port during a restart.
 fn own_ip() -> String {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let (pid, number) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
     format!("127.{}.{}.{}", 100 + (pid >> 8) % 50 * 2 + u32::from(number / 250), pid & 255, 1 + number % 250)
 }
 
-/// Waits for a program, while the nodes go on.
+/// Runs blocking `work` without stalling the nodes.
 pub fn wait_for<T>(work: impl FnOnce() -> T) -> T {
     tokio::task::block_in_place(work)
 }
 
-/// A new etcd with these flags.
+/// Starts an etcd cluster with the given flags.
 pub fn new_etcd(flags: &[&str]) -> Arc<Etcd> {
     Arc::new(wait_for(|| Etcd::start(&own_ip(), flags)))
 }
 
-/// An etcd as a store.
+/// Returns the store spec for `etcd`.
 pub fn spec_of(etcd: &Etcd) -> StoreSpec {
     let [ca_cert, cert, key] = ["ca.pem", "gantry.pem", "gantry.key"]
         .map(|name| std::fs::read_to_string(etcd.file(name)).expect("PEM"));
     StoreSpec { url: etcd.url(), ca_cert, cert, key, ..StoreSpec::default() }
 }
 
-/// Where a cluster keeps its state.
+/// The store backend under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Store {
     Raft,
     Etcd,
 }
 
-/// One node. Its folder, address and containers stay when the daemon stops.
+/// A test node. Its directory, address and containers survive daemon restarts.
 pub struct Machine {
     pub name: String,
     pub dir: TempDir,
@@ -264,11 +263,11 @@ pub struct Machine {
     pub timing: Timing,
     pub containers: Arc<Containers>,
     pub cluster: Cluster,
-    /// The etcd of the cluster that this node has made.
+    /// The etcd cluster started by `bootstrap`, if any.
     pub etcd: OnceLock<Arc<Etcd>>,
 }
 
-/// Stops everything first, because running tasks would write to the folder while it is removed.
+/// Shuts down first, so that no task writes to the directory while it is being removed.
 impl Drop for Machine {
     fn drop(&mut self) {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
@@ -278,12 +277,12 @@ impl Drop for Machine {
 }
 
 impl Machine {
-    /// A node outside any cluster.
+    /// Creates a node outside any cluster.
     pub async fn new(name: &str) -> Self {
         Self::with(name, Timing::fast()).await
     }
 
-    /// A node with other timeouts and intervals.
+    /// Creates a node with custom timing.
     pub async fn with(name: &str, timing: Timing) -> Self {
         let ip = own_ip();
         let port =
@@ -291,7 +290,7 @@ impl Machine {
         Self::at(name, timing, format!("{ip}:{port}")).await
     }
 
-    /// A node with this address.
+    /// Creates a node that listens on `addr`.
     pub async fn at(name: &str, timing: Timing, addr: String) -> Self {
         let dir = tempfile::Builder::new().prefix("gty-cluster-").tempdir().expect("folder");
         let containers = Arc::new(Containers::default());
@@ -299,7 +298,7 @@ impl Machine {
         Self { name: name.into(), dir, addr, timing, containers, cluster, etcd: OnceLock::new() }
     }
 
-    /// A cluster with one node.
+    /// Creates a cluster with one node.
     pub async fn init(name: &str, store: Store) -> Self {
         let machine = Self::new(name).await;
         machine.bootstrap(store).await;
@@ -312,13 +311,13 @@ impl Machine {
         self.bootstrap_on(etcd.map(|etcd| spec_of(etcd)).unwrap_or_default()).await.expect("init");
     }
 
-    /// Makes a cluster with this node and this store.
+    /// Initializes a cluster on this node using `store`.
     pub async fn bootstrap_on(&self, store: StoreSpec) -> Result<NodeId, Error> {
         let (listen_addr, advertise_addr) = (self.addr.clone(), self.addr.clone());
         self.cluster.init(InitRequest { listen_addr, advertise_addr, store, ..InitRequest::default() }).await
     }
 
-    /// The names of the files and folders of its stores.
+    /// Lists the node's store files and directories.
     pub fn stores(&self) -> Vec<String> {
         let names = std::fs::read_dir(self.dir.path()).expect("its folder").flatten();
         let names = names.filter_map(|entry| entry.file_name().into_string().ok());
@@ -337,7 +336,7 @@ impl Machine {
         self.cluster.join(request).await
     }
 
-    /// Another manager of the cluster.
+    /// Creates a node and joins it to the cluster as a manager.
     pub async fn manager(name: &str, of: &Machine) -> Self {
         let machine = Self::with(name, of.timing.clone()).await;
         let token = of.cluster.swarm().await.expect("swarm").join_tokens.manager;
@@ -345,7 +344,7 @@ impl Machine {
         machine
     }
 
-    /// A worker of the cluster.
+    /// Creates a node and joins it to the cluster as a worker.
     pub async fn worker(name: &str, of: &Machine) -> Self {
         let machine = Self::with(name, of.timing.clone()).await;
         let token = of.cluster.swarm().await.expect("swarm").join_tokens.worker;
@@ -367,14 +366,14 @@ impl Machine {
         self.cluster.info().node_id
     }
 
-    /// Tasks of a service in this state.
+    /// Returns the service's tasks that are in `state`.
     pub async fn tasks(&self, service: &str, state: TaskState) -> Vec<Task> {
         let Ok(service) = self.cluster.service(service).await else { return Vec::new() };
         let tasks = self.cluster.tasks().await.unwrap_or_default();
         tasks.into_iter().filter(|task| task.service_id == service.id && task.status.state == state).collect()
     }
 
-    /// Waits until this many tasks of a service run.
+    /// Waits until `count` of the service's tasks are running.
     pub async fn wait_running(&self, service: &str, count: usize) -> Vec<Task> {
         let what = format!("{count} tasks of {service} run");
         until(&what, Duration::from_secs(20), || async {
@@ -402,7 +401,7 @@ async fn open(name: &str, state_dir: PathBuf, timing: &Timing, containers: &Arc<
     .expect("open")
 }
 
-/// Waits for a condition. Fails with the name of the condition if it does not come true in time.
+/// Polls `condition` until it holds, and panics with `what` on timeout.
 pub async fn until<F, Fut>(what: &str, limit: Duration, condition: F)
 where
     F: Fn() -> Fut,
@@ -418,7 +417,7 @@ where
 /// Long enough for anything on a busy machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Three managers. The first one leads.
+/// Starts three managers, with the first as leader.
 pub async fn three(store: Store) -> (Machine, Machine, Machine) {
     let one = Machine::init("one", store).await;
     let two = Machine::manager("two", &one).await;
@@ -426,7 +425,7 @@ pub async fn three(store: Store) -> (Machine, Machine, Machine) {
     (one, two, three)
 }
 
-/// The leader, as seen by this node.
+/// Returns the leader as seen by `machine`.
 pub async fn leader_seen_by(machine: &Machine) -> Option<gantry_model::id::NodeId> {
     let nodes = machine.cluster.nodes().await.ok()?;
     nodes
@@ -443,7 +442,7 @@ pub async fn set_role(by: &Machine, node: &Machine, role: NodeRole) -> Result<()
     by.cluster.update_node(node.id().as_str(), object.version, spec).await
 }
 
-/// A replicated service.
+/// Builds a replicated service spec.
 pub fn service(name: &str, image: &str, replicas: u64) -> ServiceSpec {
     ServiceSpec {
         name: name.into(),

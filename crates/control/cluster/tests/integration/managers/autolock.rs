@@ -24,7 +24,7 @@ async fn autolock(machine: &Machine, on: bool) {
     machine.cluster.update_swarm(version, spec, Rotate::default()).await.expect("update");
 }
 
-/// Waits until the node's data key is locked or unlocked, as the cluster wants it.
+/// Waits until the node's key file has the given lock state.
 async fn until_locked(machine: &Machine, locked: bool) {
     let file = machine.dir.path().join("certificates/data-key.json");
     let wanted = format!("\"locked\":{locked}");
@@ -43,7 +43,7 @@ fn holds(dir: &Path, text: &str) -> Vec<String> {
             continue;
         }
         let content = match std::fs::read(&path) {
-            // The node is running, and has given a new file its name.
+            // The running node has just renamed a temporary file.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             content => content.expect("file"),
         };

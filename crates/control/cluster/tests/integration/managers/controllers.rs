@@ -1,4 +1,4 @@
-//! The driver of controllers: backoff, panics, and the end of a term.
+//! Tests of the controller driver: backoff, panics and the end of a term.
 
 use crate::lab::{Machine, Store, WAIT_TIMEOUT, three, until};
 use gantry_cluster::controller::{Controller, Step, Term};
@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-/// What a test tells its controller, and sees of it.
+/// Flags and counters shared between a test and its controller.
 #[derive(Default)]
 struct Shared {
     fails: AtomicBool,
     panics: AtomicBool,
-    /// Whether its effect never ends, like an order from an ACME server that does not answer.
+    /// Whether `apply` hangs, like an order sent to an unresponsive ACME server.
     hangs: AtomicBool,
     applies: AtomicUsize,
     instances: AtomicUsize,
@@ -63,7 +63,7 @@ async fn errors_and_panics_are_reported_until_a_step_succeeds() {
     let one = Machine::init("one", Store::Raft).await;
     let probe = register(&one, Shared::default());
     let failure = || one.cluster.controllers().failures().into_iter().find(|it| it.controller == Probe::NAME);
-    for (switch, message) in [(&probe.fails, "no answer"), (&probe.panics, "it panicked")] {
+    for (switch, message) in [(&probe.fails, "no answer"), (&probe.panics, "the controller panicked")] {
         switch.store(true, SeqCst);
         until(message, WAIT_TIMEOUT, || async { failure().is_some_and(|it| it.error.contains(message)) })
             .await;

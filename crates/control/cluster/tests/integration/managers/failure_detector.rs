@@ -1,5 +1,5 @@
-//! Silent nodes: a dead one is replaced at once if the others agree, but the word of a single node is not
-//! enough.
+//! Failure detector tests: a dead node's tasks are rescheduled immediately if other nodes agree, but one
+//! report is not enough.
 
 use crate::lab::{Machine, Store, service, until};
 use gantry_model::node::NodeState;
@@ -16,8 +16,8 @@ async fn a_dead_node_is_replaced_when_the_others_agree_and_not_on_the_word_of_on
     one.wait_running("web", 3).await;
     let says = |machine: &Machine, silent: Vec<_>| *machine.containers.silent.lock().unwrap() = silent;
 
-    // A worker that the leader hears is not dead, whatever the others say. And the leader's word alone proves
-    // nothing.
+    // A worker in contact with the leader is alive regardless of other reports, and the leader's report alone
+    // is not enough.
     says(&one, vec![two.id(), three.id()]);
     says(&three, vec![two.id()]);
     let begun = Instant::now();
@@ -44,7 +44,7 @@ async fn a_dead_node_is_replaced_when_the_others_agree_and_not_on_the_word_of_on
     assert!(begun.elapsed() < Duration::from_secs(7), "{:?}", begun.elapsed());
     let status = one.cluster.node(two.id().as_str()).await.expect("node").status;
     assert_eq!((status.state, status.gone), (NodeState::Down, true));
-    assert!(status.message.contains("most other nodes hear nothing"), "{}", status.message);
+    assert!(status.message.contains("unreachable from most other nodes"), "{}", status.message);
 
     says(&one, vec![]);
     says(&three, vec![]);
@@ -56,7 +56,7 @@ async fn a_dead_node_is_replaced_when_the_others_agree_and_not_on_the_word_of_on
     .await;
 }
 
-/// The one thread that serves both nodes stands still, as in a virtual machine that is paused.
+/// Stalls the only thread serving both nodes to simulate a paused virtual machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_leader_that_was_deaf_itself_blames_no_node() {
     let one = Machine::init("one", Store::Raft).await;

@@ -265,7 +265,7 @@ async fn a_node_speaks_to_itself_directly_whatever_address_others_are_told() {
     let machine = Machine::new("one").await;
     let request = InitRequest {
         listen_addr: machine.addr.clone(),
-        // Reserved for documentation (RFC 5737), so nobody answers there.
+        // Reserved for documentation (RFC 5737), so it is unreachable.
         advertise_addr: "203.0.113.7".into(),
         ..InitRequest::default()
     };

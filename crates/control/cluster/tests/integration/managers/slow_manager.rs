@@ -1,4 +1,4 @@
-//! A manager that answers, but later than the next heartbeat.
+//! Tests a manager whose response latency exceeds the heartbeat interval.
 
 use crate::lab::{Machine, Store, WAIT_TIMEOUT, service, until};
 use gantry_cluster::{JoinRequest, Timing};
@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-/// Leads a connection to an address, and delays the answers.
+/// Proxies a connection to `to`, delaying the responses.
 async fn relay(near: TcpStream, to: String, delay: watch::Receiver<Duration>) -> std::io::Result<()> {
     let far = TcpStream::connect(to).await?;
     near.set_nodelay(true).and(far.set_nodelay(true))?;
@@ -31,7 +31,7 @@ async fn relay(near: TcpStream, to: String, delay: watch::Receiver<Duration>) ->
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_majority_that_answers_late_is_a_majority() {
-    // The margin for a busy machine is the time of an election, which is longer than in other tests.
+    // Use a longer election timeout than other tests to leave a margin on busy machines.
     let timing = Timing { election: Duration::from_secs(2), ..Timing::fast() };
     let (one, two) = (Machine::with("one", timing.clone()).await, Machine::with("two", timing.clone()).await);
     one.bootstrap(Store::Raft).await;
