@@ -1,7 +1,8 @@
-//! Certificates by themselves: the leading manager orders them from an ACME server (RFC 8555) for the hosts that services
-//! name, keeps them as secrets of the cluster, and renews them when two thirds of their time are over.
+//! Automatic TLS certificates through ACME (RFC 8555).
 //!
-//! The proof that the server asks for is a config, which all routers get. So the server may ask any node.
+//! The leader orders certificates for service hostnames, stores them as cluster secrets, and renews them
+//! after two thirds of their lifetime. Challenge responses are distributed to every reverse proxy as configs,
+//! so the ACME server can validate against any node.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -27,39 +28,38 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the manager looks whether a certificate is missing.
+/// Interval between checks for missing certificates.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// How long the server may take to look at a host.
+/// Timeout for the ACME server to validate a hostname.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(90);
-/// The name of the secret with the account.
+/// Name of the secret that holds the ACME account credentials.
 const ACCOUNT_SECRET: &str = "gantry-acme-account";
-/// The longest name of a secret.
 const MAX_SECRET_NAME_LEN: usize = 64;
 
-/// Why a certificate could not be ordered.
+/// An error from ordering a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum AcmeError {
-    /// The ACME server refused something, or could not be asked.
+    /// The ACME server rejected a request or was unreachable.
     #[error("{operation}")]
     Server {
-        /// The failed action.
+        /// Message naming the failed operation.
         operation: &'static str,
-        /// Cause.
+        /// The ACME client error.
         #[source]
         source: instant_acme::Error,
     },
-    /// The server offers none of the proofs that routers can give.
+    /// The server offered no challenge type that the reverse proxy supports.
     #[error("the server offers neither the http-01 nor the tls-alpn-01 challenge")]
     NoProof,
-    /// The server has looked, and was not convinced.
-    #[error("the server does not find this cluster at the host: {0}")]
+    /// Challenge validation failed, with the reason given by the server.
+    #[error("ACME challenge validation failed: {0}")]
     NotFound(String),
-    /// The managers could not keep something.
+    /// Reading or writing the cluster store failed.
     #[error("{operation}")]
     Store {
-        /// The failed action.
+        /// Message naming the failed operation.
         operation: &'static str,
-        /// Cause.
+        /// The cluster error.
         #[source]
         source: gantry_cluster::Error,
     },
@@ -73,9 +73,9 @@ fn store(operation: &'static str) -> impl FnOnce(gantry_cluster::Error) -> AcmeE
     move |source| AcmeError::Store { operation, source }
 }
 
-/// How certificates are ordered.
+/// ACME client configuration.
 pub struct Acme {
-    /// The cluster that stores them.
+    /// The cluster that stores the account and certificates.
     pub cluster: Cluster,
     /// The URL of the ACME server's directory.
     pub server: String,
@@ -83,14 +83,14 @@ pub struct Acme {
     pub email: String,
     /// Whether the ingress has no plain HTTP listener, so that only `tls-alpn-01` can succeed.
     pub is_http_off: bool,
-    /// How the server is reached.
+    /// HTTP client settings for requests to the ACME server.
     pub http: Arc<Config>,
 }
 
 /// Keeps a [`Certificate`] resource and a valid certificate for each hostname that needs one.
 pub struct AcmeController {
     acme: Arc<Acme>,
-    /// One order runs at a time, because they share the account.
+    /// The order in progress. Orders run one at a time because they share the account.
     orders: Tasks<()>,
 }
 
@@ -103,7 +103,7 @@ impl AcmeController {
 
 impl Controller for AcmeController {
     const NAME: &'static str = "acme";
-    /// Whether an order is running, and ids for new resources.
+    /// Whether an order is in progress, and an ID generator for new resources.
     type Observation = (bool, Ids);
     type Effect = PlaceOrder;
 
@@ -129,19 +129,19 @@ impl Controller for AcmeController {
     }
 }
 
-/// Places an order. A failure goes into the store, so that the next leader keeps to the backoff, too.
+/// Places an order. Failures are stored so that the next leader honors the backoff.
 async fn place(acme: Arc<Acme>, PlaceOrder { host, failures }: PlaceOrder) {
     let order = CertificateOrder { acme: &acme, host: &host, tries: failures };
     let Err(error) = order.certificate().await else {
-        return tracing::info!(host, "there is a new certificate");
+        return tracing::info!(host, "obtained a new certificate");
     };
     let error = chain(&error);
-    tracing::warn!(host, error, "order a certificate");
+    tracing::warn!(host, error, "failed to obtain a certificate");
     let record = |_: &_, status: &mut CertificateStatus| {
         status.record_failure(error.clone(), acme.cluster.now());
         true
     };
-    // No other order starts meanwhile, so a store that cannot be written does not exhaust the server's rate limits.
+    // Retrying here blocks other orders, so an unwritable store cannot exhaust the server's rate limits.
     while acme
         .cluster
         .update_status::<Certificate>(&host, record)
@@ -152,7 +152,7 @@ async fn place(acme: Arc<Acme>, PlaceOrder { host, failures }: PlaceOrder) {
     }
 }
 
-/// The hosts for which services want a certificate.
+/// Returns the service hostnames that need a certificate, sorted and deduplicated.
 fn hosts(state: &State) -> Vec<String> {
     let mut hosts: Vec<String> =
         state.persistent_services().flat_map(|service| secure_hosts(&service.spec)).collect();
@@ -161,7 +161,6 @@ fn hosts(state: &State) -> Vec<String> {
     hosts
 }
 
-/// One order.
 struct CertificateOrder<'d> {
     acme: &'d Acme,
     host: &'d str,
@@ -181,20 +180,21 @@ impl CertificateOrder<'_> {
             self.forget_account().await?;
             order = self.account().await?.new_order(&wanted).await;
         }
-        let mut order = order.map_err(server("order a certificate"))?;
+        let mut order = order.map_err(server("failed to order a certificate"))?;
         let proved = self.solve_challenges(&mut order).await;
         self.remove_challenges().await;
         proved?;
-        let key = order.finalize().await.map_err(server("ask for the certificate"))?;
+        let key = order.finalize().await.map_err(server("failed to finalize the order"))?;
         let policy = RetryPolicy::new().timeout(VALIDATION_TIMEOUT);
-        let chain = order.poll_certificate(&policy).await.map_err(server("fetch the certificate"))?;
+        let chain =
+            order.poll_certificate(&policy).await.map_err(server("failed to fetch the certificate"))?;
         self.keep(&format!("{chain}\n{key}")).await
     }
 
-    /// The account at the server. All managers use the same one.
+    /// Loads the ACME account shared by all managers, registering one if necessary.
     async fn account(&self) -> Result<Account, AcmeError> {
         let http = || Box::new(AcmeTransport(Arc::clone(&self.acme.http)));
-        let state = self.cluster().state().await.map_err(store("read the account"))?;
+        let state = self.cluster().state().await.map_err(store("failed to read the ACME account"))?;
         let known = state.secrets().iter().find(|secret| secret.spec.name == ACCOUNT_SECRET);
         let address = &self.acme.server;
         if let Some(secret) = known {
@@ -204,7 +204,7 @@ impl CertificateOrder<'_> {
                 credentials.and_then(|bytes| serde_json::from_slice(&bytes).ok());
             if let Some(credentials) = credentials.filter(|_| of_server) {
                 let account = Account::builder_with_http(http()).from_credentials(credentials).await;
-                return account.map_err(server("use the account"));
+                return account.map_err(server("failed to restore the ACME account"));
             }
             self.forget_account().await?;
         }
@@ -212,33 +212,37 @@ impl CertificateOrder<'_> {
         let new =
             NewAccount { contact: &[&contact], terms_of_service_agreed: true, only_return_existing: false };
         let made = Account::builder_with_http(http()).create(&new, address.clone(), None).await;
-        let (account, credentials) = made.map_err(server("register at the server"))?;
-        let data =
-            serde_json::to_vec(&credentials).map_err(|error| server("keep the account")(error.into()))?;
+        let (account, credentials) = made.map_err(server("failed to register an ACME account"))?;
+        let data = serde_json::to_vec(&credentials)
+            .map_err(|error| server("failed to serialize the ACME account")(error.into()))?;
         let spec = DataSpec {
             name: ACCOUNT_SECRET.to_owned(),
             labels: BTreeMap::from([(ACME_LABEL.to_owned(), address.clone())]),
             data: DataSpec::encoded(&data),
             ..DataSpec::default()
         };
-        self.cluster().create_secret(spec).await.map_err(store("keep the account"))?;
+        self.cluster().create_secret(spec).await.map_err(store("failed to store the ACME account"))?;
         Ok(account)
     }
 
-    /// Forgets an account that is of no use any more, so that the next order makes a new one.
+    /// Deletes the stored account so that the next order registers a new one.
     async fn forget_account(&self) -> Result<(), AcmeError> {
-        self.cluster().remove_secret(ACCOUNT_SECRET).await.map_err(store("forget the old account"))
+        self.cluster()
+            .remove_secret(ACCOUNT_SECRET)
+            .await
+            .map_err(store("failed to remove the old ACME account"))
     }
 
-    /// Shows the server that the host leads to this cluster.
+    /// Completes the order's challenges and waits for validation.
     async fn solve_challenges(&self, order: &mut Order) -> Result<(), AcmeError> {
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
-            let mut authorization = authorization.map_err(server("ask what has to be proved"))?;
+            let mut authorization =
+                authorization.map_err(server("failed to fetch the order's authorizations"))?;
             if authorization.status == AuthorizationStatus::Valid {
                 continue;
             }
-            // If one way has failed, perhaps the other port is open.
+            // Alternate challenge types between attempts, in case only one of the ports is reachable.
             let mut kinds = [ChallengeType::Http01, ChallengeType::TlsAlpn01];
             if self.tries % 2 == 1 || self.acme.is_http_off {
                 kinds.reverse();
@@ -256,20 +260,27 @@ impl CertificateOrder<'_> {
                 data: DataSpec::encoded(answer.as_str().as_bytes()),
                 ..DataSpec::default()
             };
-            self.cluster().create_config(spec).await.map_err(store("give the routers the proof"))?;
-            // The server may ask any node.
-            self.cluster().settle().await.map_err(store("wait for the routers"))?;
-            challenge.set_ready().await.map_err(server("offer the proof"))?;
+            self.cluster()
+                .create_config(spec)
+                .await
+                .map_err(store("failed to publish the challenge response"))?;
+            // The ACME server may connect to any node.
+            self.cluster()
+                .settle()
+                .await
+                .map_err(store("failed to wait for the challenge response to reach all nodes"))?;
+            challenge.set_ready().await.map_err(server("failed to mark the challenge as ready"))?;
         }
         let policy = RetryPolicy::new().timeout(VALIDATION_TIMEOUT);
-        let status = order.poll_ready(&policy).await.map_err(server("wait for the server's look"))?;
+        let status =
+            order.poll_ready(&policy).await.map_err(server("failed to wait for challenge validation"))?;
         if status == OrderStatus::Ready {
             return Ok(());
         }
         Err(AcmeError::NotFound(self.reason(order).await))
     }
 
-    /// What the server has seen.
+    /// Returns the validation error reported by the server.
     async fn reason(&self, order: &mut Order) -> String {
         let mut authorizations = order.authorizations();
         while let Some(Ok(mut authorization)) = authorizations.next().await {
@@ -282,10 +293,10 @@ impl CertificateOrder<'_> {
                 return problem.to_string();
             }
         }
-        "it does not say why".to_owned()
+        "the server gave no reason".to_owned()
     }
 
-    /// A proof is good only once.
+    /// Removes the hostname's challenge responses, which are single-use.
     async fn remove_challenges(&self) {
         let Ok(state) = self.cluster().state().await else { return };
         let of_host = |labels: &BTreeMap<String, String>| {
@@ -293,12 +304,12 @@ impl CertificateOrder<'_> {
         };
         for config in state.configs().iter().filter(|config| of_host(&config.spec.labels)) {
             if let Err(error) = self.cluster().remove_config(config.id.as_str()).await {
-                tracing::warn!(host = self.host, %error, "remove what an ACME server was shown");
+                tracing::warn!(host = self.host, %error, "failed to remove an ACME challenge response");
             }
         }
     }
 
-    /// Keeps a certificate as a secret, and removes the one before.
+    /// Stores a certificate as a secret and removes the previous one.
     async fn keep(&self, pem: &str) -> Result<(), AcmeError> {
         let labels = [(CERTIFICATE_LABEL, self.host), (ACME_LABEL, &self.acme.server)];
         let spec = DataSpec {
@@ -307,21 +318,22 @@ impl CertificateOrder<'_> {
             data: DataSpec::encoded(pem.as_bytes()),
             ..DataSpec::default()
         };
-        let new = self.cluster().create_secret(spec).await.map_err(store("keep the certificate"))?;
-        let state = self.cluster().state().await.map_err(store("look for the old certificate"))?;
+        let new =
+            self.cluster().create_secret(spec).await.map_err(store("failed to store the certificate"))?;
+        let state = self.cluster().state().await.map_err(store("failed to look up the old certificate"))?;
         let is_old = |labels: &BTreeMap<String, String>| {
             labels.contains_key(ACME_LABEL)
                 && labels.get(CERTIFICATE_LABEL).is_some_and(|host| host == self.host)
         };
         for old in state.secrets().iter().filter(|secret| secret.id != new && is_old(&secret.spec.labels)) {
             if let Err(error) = self.cluster().remove_secret(old.id.as_str()).await {
-                tracing::warn!(host = self.host, %error, "remove an old certificate");
+                tracing::warn!(host = self.host, %error, "failed to remove an old certificate");
             }
         }
         Ok(())
     }
 
-    /// A new name that says for what it is.
+    /// Generates a name of the form `KIND-HOST-TIMESTAMP`, truncating the hostname to fit.
     fn name(&self, kind: &str) -> String {
         let time = Timestamp::now().as_millisecond();
         let room = MAX_SECRET_NAME_LEN.saturating_sub(kind.len() + time.to_string().len() + 2);
@@ -330,14 +342,13 @@ impl CertificateOrder<'_> {
     }
 }
 
-/// Whether a server has forgotten the account.
+/// Returns whether the server reported that the account does not exist.
 fn is_unknown(error: &instant_acme::Error) -> bool {
     let instant_acme::Error::Api(problem) = error else { return false };
     problem.r#type.as_deref().is_some_and(|kind| kind.ends_with(":accountDoesNotExist"))
 }
 
-/// Sends the requests of the ACME client as all others of this node: through its proxies, and with the authorities in the
-/// folders of certificates.
+/// Transport that sends ACME requests with the node's proxy settings and CA certificate directories.
 struct AcmeTransport(Arc<Config>);
 
 impl HttpClient for AcmeTransport {

@@ -1,4 +1,4 @@
-//! Carries out the deployments of applications. [`Deployer`] makes the decisions.
+//! Controller for application deployments. The decision logic is in [`Deployer`].
 
 use gantry_cluster::Result;
 use gantry_cluster::controller::{Controller, Step, StoreWatch, Term};
@@ -12,7 +12,7 @@ use std::convert::Infallible;
 pub struct DeploymentController {
     term: Term,
     deployer: Deployer,
-    /// The resources at the last plan.
+    /// Snapshot of the resources from the last planning pass.
     seen: Resources,
 }
 
@@ -40,7 +40,8 @@ impl Controller for DeploymentController {
         self.deployer.plan(state, now, &mut ids).into()
     }
 
-    /// Without a running deployment, only a change of resources matters. So other writes never wait for a plan.
+    /// Waits for a relevant change. While no deployment is running, only resource changes count, so planning
+    /// does not block other writes.
     async fn changed(&mut self, store: &mut StoreWatch) {
         store.changed().await;
         while self.deployer.is_idle() && self.term.state().resources().is_same(&self.seen) {

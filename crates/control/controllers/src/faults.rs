@@ -1,4 +1,6 @@
-//! The leader's part: survey the nodes, let the planner decide, send the orders. It keeps nothing that a new leader would need.
+//! Leader side of fault injection: polls the nodes, runs the planner and sends each node its injections.
+//!
+//! The controller holds no state that a new leader would need.
 
 mod observer;
 
@@ -23,45 +25,46 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time between two surveys of a small cluster, what each node adds, and the most. The nodes' lease is three times that.
+/// Poll interval as `[base, increment per node, maximum]`. Node leases last three times the maximum.
 const STEP_INTERVAL: [Duration; 3] =
     [Duration::from_secs(1), Duration::from_millis(4), Duration::from_secs(5)];
-/// A task may be replaced within a step. The record should show that it was missing, so the step after a kill is cut into such ones.
+/// Poll interval right after a kill. A task can be replaced within one regular interval, and the fault record
+/// should still show the outage.
 const POST_KILL_INTERVAL: Duration = Duration::from_millis(100);
-/// A node that takes longer counts as missing.
+/// Request timeout after which a node counts as unreachable.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What the leader has seen of one fault.
+/// The leader's observations of one fault.
 struct FaultState {
     fault: StoredFault,
     observer: Observer,
-    /// Healthy and desired containers, as last noted.
+    /// Last recorded healthy and desired container counts, by subject.
     health: BTreeMap<String, (u64, u64)>,
-    /// The round of the last reasons for holding back, and these.
+    /// The last round in which injections were held back, and the reasons already recorded for it.
     held_back: (u64, BTreeSet<String>),
-    /// Whether the last survey was in a round.
+    /// Whether a round was active at the last poll.
     was_in_round: bool,
 }
 
-/// Polls the nodes while a fault runs, and tells them what to inject.
+/// Controller that polls the nodes and sends them injections while a fault is running.
 pub struct FaultController {
     agent: Arc<FaultAgent>,
     watched: BTreeMap<ResourceId, FaultState>,
-    /// The counters of the routers at the last survey.
+    /// Reverse proxy request counters from the last poll.
     counted: BTreeMap<NodeId, BTreeMap<ServiceId, RequestCounts>>,
     killed_at: Option<Timestamp>,
-    /// The resources at the last plan.
+    /// Snapshot of the resources from the last planning pass.
     seen: Resources,
 }
 
-/// The inventories of the nodes, with the state for which they were requested.
+/// Node inventories and the cluster state for which they were requested.
 type Inventories = (Arc<State>, BTreeMap<NodeId, NodeInventory>);
 
-/// What the nodes are to inject.
+/// The result of one planning pass, including each node's injections.
 pub struct Round {
     inventories: Inventories,
     faults: Vec<StoredFault>,
-    /// The faults that were stopped at a node, which the store does not know yet.
+    /// Faults that were stopped on a node but are not yet marked as stopped in the store.
     stopped: Vec<(String, ResourceId)>,
     decision: Decision,
     now: Timestamp,
@@ -116,7 +119,7 @@ impl Controller for FaultController {
         for Round { inventories: (state, surveys), faults, stopped, mut decision, now } in rounds {
             for (name, id) in stopped {
                 if let Err(error) = mark_stopped(&agent.cluster, &name, &id).await {
-                    tracing::warn!(fault = name, %error, "store that a fault was stopped at a node");
+                    tracing::warn!(fault = name, %error, "failed to record that a fault was stopped on a node");
                 }
             }
             store_rounds(agent, &faults, &mut decision).await;
@@ -158,7 +161,8 @@ impl FaultController {
             || fault::all(state).iter().any(|fault| fault.at(now).0 != SchedulePhase::Over)
     }
 
-    /// `None` if this manager is parted from most others. Then the nodes' leases have to run out.
+    /// Collects the node inventories. Returns `None` if this manager cannot reach a quorum, so that the
+    /// nodes' leases expire.
     async fn poll_nodes(&self, agent: &FaultAgent) -> Option<(Arc<State>, BTreeMap<NodeId, NodeInventory>)> {
         let state = agent.cluster.state().await.ok()?;
         let faults = fault::all(&state);
@@ -181,7 +185,8 @@ impl FaultController {
         let managers = || state.nodes().iter().filter(|node| node.spec.role == NodeRole::Manager);
         let has_majority =
             managers().filter(|node| surveys.contains_key(&node.id)).count() * 2 > managers().count();
-        // A fault that has come meanwhile may need other labels. A stop must count at once.
+        // Prefer the latest state so that a stop takes effect immediately, unless it contains a new fault,
+        // which may select on labels that were not requested.
         let later = agent
             .cluster
             .known_state()
@@ -189,7 +194,7 @@ impl FaultController {
         has_majority.then(|| (later.unwrap_or_else(|| Arc::clone(&state)), surveys))
     }
 
-    /// Notes health and requests, and closes the records of faults that are over.
+    /// Records health and request counts, and closes the records of finished faults.
     fn record(
         &mut self,
         agent: &Arc<FaultAgent>,
@@ -213,14 +218,14 @@ impl FaultController {
                 was_in_round: false,
             });
         }
-        // One that was removed has no record any more.
+        // A removed fault no longer has a record to write to.
         self.watched.retain(|_, watched| watched.fault.is_in(state));
         self.watched.values_mut().for_each(|watched| watched.record_health(agent, scene));
         let is_over = |id: &ResourceId, _: &mut FaultState| faults.iter().all(|fault| fault.id != *id);
         self.watched.extract_if(.., is_over).for_each(|(_, watched)| watched.observer.close());
     }
 
-    /// What the routers have passed on since the last survey, by service.
+    /// Returns the requests proxied since the last poll, by service.
     fn count(
         &mut self,
         state: &State,
@@ -232,7 +237,7 @@ impl FaultController {
             for (id, tally) in requests {
                 let new = tally.since(before.get(&id).copied().unwrap_or_default());
                 if let Some(service) = state.service(&id).filter(|_| new.count > 0) {
-                    all.entry(format!("{} at the front door", service.spec.name)).or_default().add(new);
+                    all.entry(format!("{} via HTTP ingress", service.spec.name)).or_default().add(new);
                 }
             }
         }
@@ -249,7 +254,7 @@ impl FaultState {
         }
     }
 
-    /// Notes each reason once in a round.
+    /// Records why an injection was held back, once per reason and round.
     fn hold_back(&mut self, agent: &FaultAgent, round: u64, detail: String) {
         if self.held_back.0 != round {
             self.held_back = (round, BTreeSet::new());
@@ -260,7 +265,8 @@ impl FaultState {
     }
 }
 
-/// What can't be taken back is done only if the store has taken its round. So no leader does it again.
+/// Commits the round number of irreversible injections and drops them if that fails, so that no later leader
+/// repeats them.
 async fn store_rounds(agent: &FaultAgent, faults: &[StoredFault], decision: &mut Decision) {
     for (id, round) in std::mem::take(&mut decision.to_store) {
         let name = faults.iter().find(|fault| fault.id == id).map_or("", |fault| &fault.spec.name);
@@ -273,7 +279,8 @@ async fn store_rounds(agent: &FaultAgent, faults: &[StoredFault], decision: &mut
     }
 }
 
-/// Only nodes that have answered get orders, because orders end all injections that they do not name.
+/// Sends injections to the nodes that responded to the poll. Other nodes are skipped because a request
+/// cancels every injection that it does not list.
 async fn send_orders(
     agent: &FaultAgent,
     state: &State,
@@ -291,5 +298,5 @@ async fn send_orders(
     let bodies = surveys.keys().map(body).collect();
     let question = NodeRequest { method: Method::PUT, target: "/gantry/injections", timeout: NODE_TIMEOUT };
     let (_, silent) = question.ask::<()>(&agent.cluster, state, bodies).await;
-    silent.iter().for_each(|reason| tracing::debug!(reason, "send the orders of faults"));
+    silent.iter().for_each(|reason| tracing::debug!(reason, "failed to send fault injections to a node"));
 }

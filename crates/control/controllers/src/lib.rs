@@ -1,7 +1,12 @@
-//! Controllers that need only the public interface of `gantry_cluster`.
+//! Leader controllers that depend only on the public API of `gantry_cluster`.
 //!
-//! Only the daemon depends on this crate, so a change here rebuilds little else. Other crates see the results in
-//! the status of resources.
+//! - [`acme`] orders and renews TLS certificates.
+//! - [`deployments`] rolls out applications.
+//! - [`faults`] coordinates fault injection across nodes.
+//! - [`update_spans`] exports service updates as tracing spans.
+//!
+//! Each controller lives for one leadership term. Only the daemon depends on this crate, so changes here
+//! rebuild little else. Other crates read the results from resource status.
 
 pub mod acme;
 pub mod deployments;

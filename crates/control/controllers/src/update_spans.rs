@@ -1,4 +1,4 @@
-//! Updates of services as spans. The leader tells of them when they end.
+//! Tracing spans for service updates, exported by the leader when an update finishes.
 
 use gantry_cluster::controller::{Controller, Step, StoreWatch, Term};
 use gantry_model::id::ServiceId;
@@ -11,15 +11,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the services are looked at.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The updates that go on, with their beginnings. An update that is taken back is one piece of work.
+/// Start times of updates in progress. An update and its rollback share one span.
 #[derive(Debug, Default)]
 struct Updates(HashMap<ServiceId, Timestamp>);
 
 impl Updates {
-    /// Looks at a service. Returns the beginning and the end of an update that has ended since the last look.
+    /// Returns the start and end time of the service's update if it finished since the last poll.
     fn ended(
         &mut self,
         service: &Service,
@@ -34,7 +33,7 @@ impl Updates {
         }
         let completed = status.completed_at.map(Time::timestamp);
         let begun = self.0.remove(&service.id);
-        // One that took less time than a step was never seen to go on.
+        // An update shorter than the poll interval is never observed in progress.
         let is_new = begun.is_some() || completed.is_some_and(|completed| completed > last);
         is_new.then(|| (begun.unwrap_or(started), completed.unwrap_or(now)))
     }
@@ -44,7 +43,7 @@ impl Updates {
 #[derive(Debug, Default)]
 pub struct UpdateSpans {
     updates: Updates,
-    /// The time of the last plan.
+    /// Time of the last planning pass.
     last: Option<Timestamp>,
 }
 

@@ -1,4 +1,4 @@
-//! The requests of one fault: those of its probes, and those that the routers have counted.
+//! Request statistics for one fault, collected from its probes and from the reverse proxies.
 
 use axum::body::Body;
 use gantry_executor::faults::FaultAgent;
@@ -17,36 +17,37 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-/// The time between two requests of a probe. They do not wait for each other.
+/// Interval between probe requests. Requests may overlap.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// A request that takes longer has failed, unless the fault expects answers to be slower.
+/// Probe timeout, extended if the fault's expectations allow slower responses.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the counts go into the record.
+/// Interval at which counts are written to the fault record.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(10);
-/// So many different reasons for failed probes go into the record.
+/// Maximum number of distinct probe errors in the fault record.
 const MAX_FAILURE_REASONS: usize = 32;
 
-/// A subject, whether it was in a round, and the requests.
+/// The subject, whether a round was active, and the request counts.
 type Sample = (String, bool, RequestCounts);
 
-/// The way to a task that counts. Without [`Observer::close`], it ends as for a fault that another leader takes over.
+/// Handle to the task that counts requests. Dropping it without [`Observer::close`] leaves the record open
+/// for the next leader.
 pub struct Observer(mpsc::UnboundedSender<Option<Sample>>);
 
 impl Observer {
-    /// Begins to ask the probes.
+    /// Spawns the task and starts probing.
     pub fn start(agent: Arc<FaultAgent>, fault: StoredFault) -> Self {
-        // The task never waits for anything but this channel and its clocks.
+        // An unbounded channel is safe because the task blocks only on this channel and its timers.
         let (sender, receiver) = mpsc::unbounded_channel();
         gantry_task::spawn(observe(agent, fault, receiver));
         Self(sender)
     }
 
-    /// Adds requests of others.
+    /// Adds requests that were counted elsewhere.
     pub fn count(&self, subject: String, in_round: bool, tally: RequestCounts) {
         let _ = self.0.send(Some((subject, in_round, tally)));
     }
 
-    /// Closes the record once the last probes have ended.
+    /// Closes the record once in-flight probes finish.
     pub fn close(self) {
         let _ = self.0.send(None);
     }
@@ -71,7 +72,7 @@ async fn observe(
         tokio::select! {
             _ = pace.tick(), if !fault.policy.probes.is_empty() => {
                 let in_round = matches!(fault.at(agent.cluster.now()).0, SchedulePhase::Round(_));
-                // A dead machine asks nobody.
+                // A node that simulates an outage must not send probes.
                 let probes = if plays_dead(&agent) { Vec::new() } else { fault.policy.probes.clone() };
                 for probe in probes {
                     asked.spawn(async move { (probe.name(), in_round, measure(&probe, timeout).await) });
@@ -91,7 +92,7 @@ async fn observe(
             },
         }
     };
-    // The slowest requests are those that matter.
+    // Wait for in-flight probes, since the slowest requests matter most.
     while let Some(Ok((subject, in_round, (tally, _)))) = asked.join_next().await {
         tallies.add((subject, in_round, tally));
     }
@@ -128,14 +129,13 @@ impl Tallies {
     }
 }
 
-/// Why a request of a probe has failed.
 #[derive(Debug, thiserror::Error)]
 enum ProbeError {
-    #[error("no answer within {}", duration::format(*.0))]
+    #[error("no response within {}", duration::format(*.0))]
     Timeout(Duration),
     #[error("{}", chain(.0))]
     Request(#[from] http::Error),
-    #[error("connect to {server}: {cause}")]
+    #[error("failed to connect to {server}: {cause}")]
     Connect { server: String, cause: std::io::Error },
     #[error("{}", chain(.0))]
     Http(#[from] hyper::Error),
@@ -143,7 +143,7 @@ enum ProbeError {
     Status(StatusCode),
 }
 
-/// One request, and why it has failed.
+/// Times one probe request. Returns its counts and the error message, if any.
 async fn measure(probe: &Probe, time_limit: Duration) -> (RequestCounts, Option<String>) {
     let begin = Instant::now();
     let answer = timeout(time_limit, ask(probe)).await.unwrap_or(Err(ProbeError::Timeout(time_limit)));
@@ -152,7 +152,7 @@ async fn measure(probe: &Probe, time_limit: Duration) -> (RequestCounts, Option<
     (RequestCounts { count: 1, failed: u64::from(failure.is_some()), seconds, slowest: seconds }, failure)
 }
 
-/// Each request has a connection of its own, and so a task of its own choice.
+/// Sends a probe request on a new connection, so that each request is load-balanced separately.
 async fn ask(probe: &Probe) -> Result<(), ProbeError> {
     let request = Request::get(&probe.path)
         .header(header::HOST, &probe.host)
