@@ -1,7 +1,8 @@
-//! Attachments: containers outside services on cluster networks (`docker run --network OVERLAY`). The engine
-//! asks here for an attachment, and the cluster provides it. A container keeps it until it leaves the network
-//! or is removed. The node's assignment lists all attachments, also after a restart of the daemon. Unused
-//! ones are returned periodically.
+//! Attaches standalone containers to cluster networks (`docker run --network OVERLAY`).
+//!
+//! The engine obtains attachments from the cluster through this module. A container keeps its attachment
+//! until it disconnects or is removed. Attachments are part of the node's assignment and survive daemon
+//! restarts. Unused ones are released periodically.
 
 use gantry_cluster::{AttachRequest, Attachment, Cluster, ErrorKind};
 use gantry_engine::error::Cause;
@@ -21,12 +22,12 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
 /// Requests attachments from the cluster.
 pub struct ClusterNetworks {
     cluster: Cluster,
-    /// Returned attachments that may still be in the node's assignment for a moment.
+    /// Released attachments that may briefly remain in the node's assignment.
     given_back: Mutex<HashSet<TaskId>>,
 }
 
 impl ClusterNetworks {
-    /// The attachments of this node's cluster.
+    /// Creates a network source backed by `cluster`.
     pub fn new(cluster: Cluster) -> Self {
         Self { cluster, given_back: Mutex::default() }
     }
@@ -35,7 +36,7 @@ impl ClusterNetworks {
         self.given_back.lock()
     }
 
-    /// The attachment that a container already has.
+    /// Returns the container's existing attachment to one of `networks`.
     fn held(&self, container: &ContainerId, networks: &[&str]) -> Option<Attachment> {
         // Outside a cluster there are no attachments.
         let places = self.cluster.attachments().unwrap_or_default();
@@ -71,12 +72,12 @@ impl ClusterNetworks {
         };
         match self.cluster.attach_network(request).await {
             Ok(place) => {
-                // If an attachment could not be returned, the container has it again.
+                // If an earlier release failed, the container reuses that attachment.
                 self.given_back().remove(&place.task);
                 Ok(Some(given(&place)))
             }
-            // The container was renamed while it did not run. Its attachment is still valid, and the managers
-            // learn the new name with the next request.
+            // The container was renamed while stopped. Its attachment is still valid, and the next request
+            // updates the name.
             Err(_) if let Some(place) = held => Ok(Some(given(&place))),
             Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::NotInSwarm) => Ok(None),
             Err(error) => Err(error.into()),
@@ -124,14 +125,14 @@ impl NetworkSource for ClusterNetworks {
             let Some(place) = self.held(container, &[network_id.as_str()]) else { return };
             self.given_back().insert(place.task.clone());
             if let Err(error) = self.cluster.detach_network(&place.task).await {
-                tracing::warn!(container = container.short(), %network_id, %error, "a place in a cluster network is given back later");
+                tracing::warn!(container = container.short(), %network_id, %error, "failed to release a cluster network attachment; retrying later");
             }
         })
     }
 }
 
-/// Returns the attachments of removed containers, if there was no leader at the time, or the daemon died in
-/// between.
+/// Periodically releases attachments leaked by removed containers, for example during a leader outage or a
+/// daemon crash.
 pub async fn release_unused(cluster: Cluster, engine: Engine, stop: CancellationToken) {
     let mut suspects = UnusedCandidates::default();
     while tokio::time::timeout(CLEANUP_INTERVAL, stop.cancelled()).await.is_err() {
@@ -140,9 +141,11 @@ pub async fn release_unused(cluster: Cluster, engine: Engine, stop: Cancellation
         for task in suspects.again(unused.map(|place| place.task).collect()) {
             match cluster.detach_network(&task).await {
                 Ok(()) => {
-                    tracing::info!(%task, "gave the place of a gone container in a cluster network back")
+                    tracing::info!(%task, "released an unused cluster network attachment")
                 }
-                Err(error) => tracing::debug!(%task, %error, "give a place in a cluster network back"),
+                Err(error) => {
+                    tracing::debug!(%task, %error, "failed to release a cluster network attachment")
+                }
             }
         }
     }
@@ -154,13 +157,13 @@ fn in_use(engine: &Engine, place: &Attachment) -> bool {
     networks.any(|(name, e)| *name == place.network_name || e.network_id == place.network_id)
 }
 
-/// The attachments that were unused at the last check. A single check proves nothing: a container that is
-/// just joining a network has an attachment before its record says so.
+/// Attachments that were unused at the last check. Two checks are required, because a connecting container
+/// gets its attachment before its record is updated.
 #[derive(Debug, Default)]
 struct UnusedCandidates(HashSet<TaskId>);
 
 impl UnusedCandidates {
-    /// The attachments that were unused this time and last time.
+    /// Records `unused` and returns the attachments that were also unused at the previous check.
     fn again(&mut self, unused: HashSet<TaskId>) -> Vec<TaskId> {
         let known = std::mem::replace(&mut self.0, unused);
         self.0.intersection(&known).cloned().collect()

@@ -1,4 +1,4 @@
-//! The certificates of the HTTP ingress, which are secrets with a label.
+//! HTTP ingress certificates, which are stored as labeled secrets.
 
 use gantry_model::http_ingress::{self, ACME_LABEL, CERTIFICATE_LABEL};
 use gantry_model::secret::Secret;
@@ -22,14 +22,14 @@ fn read(secret: &Secret) -> Option<StoredCertificate> {
     Some(StoredCertificate { secret: secret.spec.name.clone(), names: names.collect(), until, renewed })
 }
 
-/// The certificates that the cluster has.
+/// Returns the cluster's HTTP ingress certificates.
 pub fn certificates(state: &State) -> Vec<StoredCertificate> {
     let secrets = state.secrets().iter();
     let certificates = secrets.filter(|secret| secret.spec.labels.contains_key(CERTIFICATE_LABEL));
     certificates.filter_map(|secret| read(secret)).collect()
 }
 
-/// The hosts for which a service needs a certificate.
+/// Returns the hostnames for which a service needs a certificate.
 pub fn secure_hosts(spec: &ServiceSpec) -> Vec<String> {
     if !http_ingress::uses_http_ingress(spec) {
         return Vec::new();

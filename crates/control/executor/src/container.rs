@@ -1,4 +1,4 @@
-//! Turns a task into the request for its container. Pure.
+//! Converts a task into a container create request. Performs no I/O.
 
 mod files;
 
@@ -20,24 +20,25 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-/// Label with the task's id, which identifies its container.
+/// Label holding the task ID, used to find a task's container.
 pub const LABEL_TASK_ID: &str = "com.docker.swarm.task.id";
 
-/// Label with the id of the service of the task.
+/// Label holding the ID of the task's service.
 pub const LABEL_SERVICE_ID: &str = "com.docker.swarm.service.id";
-/// Label with the name of the service of the task.
+/// Label holding the name of the task's service.
 pub const LABEL_SERVICE_NAME: &str = "com.docker.swarm.service.name";
-/// The start of the labels of docker compose.
+/// Prefix of Docker Compose labels.
 const LABELS_COMPOSE: &str = "com.docker.compose.";
-/// Label with the id of the run for which the task works.
+/// Label holding the ID of the job run that the task belongs to.
 pub const LABEL_RUN: &str = "gantry.run";
-/// Label with the task's name.
+/// Label holding the task name.
 pub const LABEL_TASK_NAME: &str = "com.docker.swarm.task.name";
 
-/// Label with the task's restart count, unless that is 0.
+/// Label holding the task's restart count. Omitted if it is 0.
 const LABEL_RESTART_COUNT: &str = "gantry.restart-count";
 
-/// Returns how often a container was restarted. A task's container counts those that it has replaced.
+/// Returns a container's restart count. For a task container, this is the number of containers that it
+/// replaced.
 pub fn restart_count(view: &gantry_engine::ContainerView) -> u32 {
     let of_task = view.spec.program.labels.get(LABEL_RESTART_COUNT).and_then(|count| count.parse().ok());
     of_task.unwrap_or(view.restart_count)
@@ -46,7 +47,7 @@ pub fn restart_count(view: &gantry_engine::ContainerView) -> u32 {
 /// Why a task cannot be turned into a container.
 #[derive(Debug, thiserror::Error)]
 pub enum SpecError {
-    /// The specification has no container.
+    /// The task has no container spec.
     #[error("task {0} has no container specification")]
     NoContainer(String),
     /// A template is invalid.
@@ -55,11 +56,11 @@ pub enum SpecError {
     /// A mount or a health check is invalid.
     #[error(transparent)]
     Invalid(#[from] gantry_api::config::Invalid),
-    /// No container runs here with which this one shall share something.
-    #[error("no container of service {0} runs on this node")]
+    /// The service whose container this one depends on has none running on this node.
+    #[error("no container of service {0} is running on this node")]
     Alone(String),
-    /// The container shall have the API, and this node offers it by network only.
-    #[error("the API of this node has no socket that a container could have")]
+    /// The spec mounts the API socket, but this node only serves the API over the network.
+    #[error("cannot mount the API socket: this node does not serve its API on a Unix socket")]
     NoSocket,
     /// A line for /etc/hosts is invalid.
     #[error(transparent)]
@@ -67,59 +68,59 @@ pub enum SpecError {
     /// The address of a DNS server is invalid.
     #[error("bad nameserver address {0}")]
     Nameserver(String),
-    /// The template of a secret or config cannot be filled in.
-    #[error("fill in the template of {kind} {name}")]
+    /// A secret or config template cannot be expanded.
+    #[error("failed to expand the template of {kind} {name}")]
     Payload {
-        /// Whether it is a secret or a config.
+        /// Either `secret` or `config`.
         kind: &'static str,
-        /// Its name.
+        /// Name of the secret or config.
         name: String,
-        /// The cause.
+        /// The underlying template error.
         #[source]
         source: gantry_model::template::Error,
     },
-    /// The managers did not send a secret or config that the specification names.
+    /// A secret or config referenced by the spec is missing from the assignment.
     #[error("{kind} {name} is not available to this task")]
     Missing {
-        /// Whether it is a secret or a config.
+        /// Either `secret` or `config`.
         kind: &'static str,
-        /// Its name.
+        /// Name of the secret or config.
         name: String,
     },
     /// The data of a secret or config is not valid base64.
     #[error("{kind} {name} has malformed data")]
     Malformed {
-        /// Whether it is a secret or a config.
+        /// Either `secret` or `config`.
         kind: &'static str,
-        /// Its name.
+        /// Name of the secret or config.
         name: String,
-        /// The cause.
+        /// The underlying decoding error.
         #[source]
         source: base64::DecodeError,
     },
-    /// The owner of a secret's or config's file is not a number.
-    #[error("{kind} {name}: owner {owner:?} is no number")]
+    /// The UID or GID of a secret or config file is not numeric.
+    #[error("{kind} {name}: owner {owner:?} is not a numeric ID")]
     Owner {
-        /// Whether it is a secret or a config.
+        /// Either `secret` or `config`.
         kind: &'static str,
-        /// Its name.
+        /// Name of the secret or config.
         name: String,
-        /// The given owner.
+        /// The invalid UID or GID.
         owner: String,
     },
 }
 
-/// The container's name: `service.slot.task`, with the node's id as the slot for global services.
+/// Returns the default container name, `service.slot.task`. Global services use the node ID as the slot.
 pub fn task_name(context: &TaskContext) -> String {
     context.task.container_name()
 }
 
-/// The name that the specification asks for, or else the task's.
+/// Returns the container name from the spec, falling back to the task name.
 pub fn container_name(context: &TaskContext) -> String {
     context.task.asked_name().unwrap_or_else(|| task_name(context))
 }
 
-/// Tasks of global services have no slot number, so the node's id takes its place.
+/// Returns the slot number, or the node ID for a global service.
 fn slot(context: &TaskContext) -> String {
     match context.task.slot {
         0 => context.node_id.to_string(),
@@ -142,8 +143,8 @@ fn values(context: &TaskContext) -> TaskValues {
     })
 }
 
-/// The request to the engine. `socket` is that of this node's API. `company` knows the container of another service on
-/// this node.
+/// Builds the engine's create request. `socket` is this node's API socket, and `company` resolves another
+/// service's name to its local container.
 pub fn request(
     context: &TaskContext,
     socket: Option<&Path>,
@@ -155,7 +156,7 @@ pub fn request(
     let values = values(context);
     let written =
         spec.mounts.iter().map(|mount| values.expand_mount(mount)).collect::<Result<Vec<_>, _>>()?;
-    // Everything that only Gantry's services can do.
+    // Host options are Gantry's extensions to the service spec.
     let host = match &spec.host {
         Some(options) => gantry_api::config::host_options(&options.with_containers(company)?)?,
         None => Spec::default(),
@@ -203,10 +204,14 @@ pub fn request(
     })
 }
 
-/// What stands in an outline for the container of another service.
+/// Placeholder for another service's container in an [`outline`].
 pub const COMPANION: &str = "(companion)";
 
-/// The parts of a task's container that touch its host, before there is a task. Templates are not filled in.
+/// Returns the container settings that affect the host, without needing a task. Templates are not expanded.
+///
+/// # Errors
+///
+/// Fails if the host options or a mount are invalid.
 pub fn outline(template: &TaskSpec, spec: &ContainerSpec) -> Result<Spec, SpecError> {
     let mut host = match &spec.host {
         Some(options) => gantry_api::config::host_options(
@@ -226,7 +231,11 @@ pub fn outline(template: &TaskSpec, spec: &ContainerSpec) -> Result<Spec, SpecEr
     })
 }
 
-/// A mount in an outline. A template in the name of a volume becomes a plain name.
+/// Converts a mount for an [`outline`], replacing a templated volume name with a placeholder.
+///
+/// # Errors
+///
+/// Fails if the mount's type, paths or options are invalid.
 pub fn outline_of_mount(mount: &Mount) -> Result<ContainerMount, gantry_api::config::Invalid> {
     let is_template = matches!(mount.r#type.as_str(), "" | "volume") && mount.source.contains("{{");
     let source = if is_template { "template".to_owned() } else { mount.source.clone() };
@@ -259,7 +268,7 @@ fn program(
     labels.extend(system_labels(context));
     // Whole seconds, rounded up, so that a grace period of 500 ms does not become zero.
     let seconds = |nanos: i64| Duration::from_secs(nanos.max(0).unsigned_abs().div_ceil(1_000_000_000));
-    // Proxies find the port of a program by what its container exposes.
+    // Proxies discover an application's port from the container's exposed ports.
     let expected = spec.ready_ports.iter().map(|number| Port { number: *number, protocol: Transport::Tcp });
     let of_run = context.task.work.iter().flat_map(|work| work.environment(&context.task.service_name));
     Ok(ProcessConfig {
@@ -302,9 +311,9 @@ fn system_labels(context: &TaskContext) -> BTreeMap<String, String> {
     labels.extend(
         (task.restart_count > 0).then(|| (LABEL_RESTART_COUNT.to_owned(), task.restart_count.to_string())),
     );
-    // `docker compose` looks for these labels on containers. There they would be part of the template, and a Compose
-    // file in another folder would replace all containers.
-    // With the label of the stack, one RBAC grant covers an application and its containers.
+    // `docker compose` expects these labels on containers. They are kept out of the task template, or moving
+    // the Compose file would replace all containers. The stack label lets one RBAC grant cover an application
+    // and its containers.
     let compose =
         task.service_labels.iter().filter(|(key, _)| key.starts_with(LABELS_COMPOSE) || *key == LABEL_STACK);
     labels.extend(compose.map(|(key, value)| (key.clone(), value.clone())));
@@ -314,7 +323,7 @@ fn system_labels(context: &TaskContext) -> BTreeMap<String, String> {
     labels
 }
 
-/// The first network decides. A task without one uses the default bridge network.
+/// Derives the network mode from the first attachment, defaulting to the bridge network.
 fn first_network(attachments: &[NetworkAttachment]) -> NetworkMode {
     match attachments.first().map(|attachment| attachment.network_id.as_str()) {
         None => NetworkMode::default(),
@@ -324,7 +333,7 @@ fn first_network(attachments: &[NetworkAttachment]) -> NetworkMode {
     }
 }
 
-/// The name by which this node knows a network.
+/// Returns a network's local name or ID, without the node-local prefix.
 fn known_here(id: &str) -> &str {
     id.strip_prefix(NetworkAttachmentConfig::NODE_LOCAL_PREFIX).unwrap_or(id)
 }
@@ -347,7 +356,7 @@ fn dns(config: &DnsConfig) -> Result<Dns, SpecError> {
     })
 }
 
-/// Parses the line `address name…` of a service.
+/// Parses a service's hosts entry of the form `address name…`.
 fn hosts(line: &str) -> Result<Vec<(String, HostAddress)>, SpecError> {
     let mut words = line.split_whitespace();
     let Some(address) = words.next() else { return Ok(Vec::new()) };
@@ -359,7 +368,7 @@ fn log(driver: &LogDriver) -> Log {
     Log { driver: driver.name.clone(), options: driver.options.clone() }
 }
 
-/// `host` has what the general options say. Those of services go before them.
+/// Merges the service's security settings with those from the `host` options. The service's take precedence.
 fn security(spec: &ContainerSpec, host: Security) -> Security {
     let asked = spec.privileges.clone().unwrap_or_default();
     let seccomp = asked.seccomp.and_then(|filter| match filter.mode.as_str() {
@@ -410,15 +419,15 @@ fn resources(context: &TaskContext, spec: &ContainerSpec, host: Resources) -> Re
     }
 }
 
-/// The container's endpoints in the cluster's networks.
+/// Builds the container's endpoint spec for each attached network.
 fn network_endpoints(
     attachments: &[NetworkAttachment],
     asked: &[NetworkAttachmentConfig],
 ) -> BTreeMap<String, EndpointSpec> {
     let of_cluster =
         |attachment: &&NetworkAttachment| !matches!(attachment.network_id.as_str(), "host" | "none");
-    // The mesh and the default route use the first network that leads outside, so earlier networks have a
-    // higher priority.
+    // The routing mesh and default route use the first non-internal network, so earlier networks get a higher
+    // priority.
     let priorities = (0..=100i64).rev().chain(std::iter::repeat(0));
     attachments
         .iter()
@@ -426,11 +435,11 @@ fn network_endpoints(
         .zip(priorities)
         .map(|(attachment, priority)| {
             let options = asked.iter().find(|asked| asked.target == attachment.network_id.as_str());
-            // The managers give no addresses in networks that only the node knows.
+            // Managers do not allocate addresses on node-local networks.
             let asked = options.map(|asked| &asked.addresses).filter(|_| attachment.addresses.is_empty());
             let given = attachment.addresses.iter().chain(asked.into_iter().flatten());
             let mut options = options.map(|asked| asked.driver_opts.clone()).unwrap_or_default();
-            // Where the managers give the address, other nodes expect the MAC address that follows from it.
+            // For manager-allocated addresses, other nodes expect the MAC address derived from the IP.
             let mac = attachment.addresses.is_empty().then(|| options.remove(OPTION_MAC)).flatten();
             let local = options.remove(OPTION_LINK_LOCAL).unwrap_or_default();
             let wanted = EndpointSpec {

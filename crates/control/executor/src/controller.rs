@@ -1,4 +1,4 @@
-//! Drives the container of one task. Every method can be called again, also after a restart of the daemon.
+//! Manages one task's container. Every method is idempotent, including across daemon restarts.
 
 use crate::container::{
     self, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, LABEL_TASK_ID, LABEL_TASK_NAME, SpecError,
@@ -33,16 +33,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Where a task's image comes from.
+/// Sources for a task's images.
 pub(crate) struct Images {
-    /// Registries.
+    /// Pulls from registries.
     pub puller: Arc<Puller>,
-    /// The managers' nodes, for images that no registry has.
+    /// Fetches images that are not in any registry from manager nodes.
     pub source: ImageSource,
 }
 
 impl Images {
-    /// Ensures that the image of a specification exists here.
+    /// Ensures that the spec's image is available locally.
     pub(crate) async fn ensure(&self, spec: &ContainerSpec) -> Result<(), TaskError> {
         let policy = spec.pull_policy.unwrap_or_default();
         if spec.image_id.is_empty() {
@@ -51,18 +51,18 @@ impl Images {
         self.fetch(&spec.image_id, &spec.image).await
     }
 
-    /// The same for an image that its container mounts. An id stands for one that only a manager can give.
+    /// Ensures that a mounted image is available locally. Images referenced by ID are fetched from a manager.
     pub(crate) async fn ensure_mounted(&self, image: &str, spec: &ContainerSpec) -> Result<(), TaskError> {
         if Digest::parse(image).is_ok() {
             return self.fetch(image, "").await;
         }
         let policy =
             spec.pull_policy.filter(|policy| *policy == PullPolicy::Never).unwrap_or(PullPolicy::Missing);
-        // The service's credentials are for the registry of its own image.
+        // The service's credentials only apply to its main image's registry.
         Ok(self.puller.ensure(image, policy, None).await?)
     }
 
-    /// Gets an image from a manager's node, unless it is here. It gets the name, if that is not empty.
+    /// Fetches an image from a manager unless it exists locally, tagging it as `name` if that is not empty.
     async fn fetch(&self, id: &str, name: &str) -> Result<(), TaskError> {
         let fetched = self.puller.ensure_local(id, |layers| self.source.fetch(id, name, layers)).await;
         let name = if name.is_empty() { id } else { name };
@@ -70,40 +70,40 @@ impl Images {
     }
 }
 
-/// How long a program may take until it listens.
+/// How long to wait for a container to listen on its ports.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// After the first port, the others may take so long. Files often publish ports that a program does not use.
+/// How long to wait for the remaining ports once one is open. Compose files often publish unused ports.
 const OTHER_PORTS_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often that is looked at.
+/// Polling interval for listening ports.
 const POLL_INTERVAL: Duration = Duration::from_millis(15);
-/// So many times another task may take the container's name at the same moment.
+/// Maximum retries when another task concurrently holds the container name.
 const MAX_NAME_ATTEMPTS: u32 = 7;
 
-/// One task's container.
+/// Controller for one task's container.
 pub(crate) struct Controller {
     engine: Engine,
     images: Images,
     own_networks: OwnNetworks,
     run_logs: RunLogs,
     context: TaskContext,
-    /// Id of the container once it is known, which saves searching through all containers.
+    /// Cached container ID, which avoids searching all containers.
     known: Mutex<Option<ContainerId>>,
-    /// Held while the engine creates the container. The engine goes on when a runner gives up, so whoever removes the task
-    /// waits for the container first.
+    /// Held while the engine creates the container. Creation continues if the runner is canceled, so stop and
+    /// remove wait on this lock.
     creating: Arc<tokio::sync::Mutex<()>>,
-    /// Takes the calls, if the service is a function.
+    /// Invocation server, if the service is a function.
     calls: tokio::sync::Mutex<Option<functions::Server>>,
-    /// Whether the programs before the container's end have run. A stop that failed is tried again without them.
+    /// Whether the pre-stop hooks have run. They are skipped when a failed stop is retried.
     said_goodbye: AtomicBool,
-    /// Whether the container has run. If it is gone after that, a user has removed it.
+    /// Whether the container has run. If it disappears afterward, a user removed it.
     has_run: AtomicBool,
-    /// Whether the container was stopped because one whose namespaces it shares has ended.
+    /// Whether the container was stopped because the owner of a shared namespace exited.
     is_abandoned: AtomicBool,
-    /// Whether this controller has created the container, and so has given its volumes their ids.
+    /// Whether this controller created the container and assigned its volume IDs.
     is_prepared: AtomicBool,
 }
 
-/// The containers whose namespaces a container shares.
+/// Returns the containers whose namespaces `own` shares.
 fn owners(own: &ContainerView) -> Vec<String> {
     let network = if let NetworkMode::Container(id) = &own.spec.network { Some(id) } else { None };
     let ipc = if let Some(IpcMode::Container(id)) = &own.spec.ipc { Some(id) } else { None };
@@ -111,8 +111,7 @@ fn owners(own: &ContainerView) -> Vec<String> {
     [network, ipc, pid].into_iter().flatten().cloned().collect()
 }
 
-/// The container of another service on this node with which a task shares something: the one with the same
-/// slot, if there is one.
+/// Returns the ID of a running local container of `service`, preferring the one in the same slot.
 pub(crate) fn colocated_container(engine: &Engine, service: &str, slot: u64) -> Result<String, SpecError> {
     let of_service = |view: &ContainerView| {
         let label = |key: &str| view.spec.program.labels.get(key).map(String::as_str);
@@ -155,7 +154,7 @@ impl Controller {
         }
     }
 
-    /// Does a step of the task as a span of the request that has caused it.
+    /// Runs a lifecycle step in a child span of the request that created the task.
     async fn step<T>(
         &self,
         operation: &str,
@@ -184,7 +183,7 @@ impl Controller {
         self.spec()?.hooks.as_ref()
     }
 
-    /// Returns when a container has ended whose namespaces this one shares. It is cut off then.
+    /// Waits until one of the `owners` of this container's shared namespaces exits.
     async fn abandoned(&self, id: &ContainerId, owners: &[String]) {
         let mut ends: FuturesUnordered<_> = owners
             .iter()
@@ -202,29 +201,29 @@ impl Controller {
         }
     }
 
-    /// Stops a container that was cut off, and returns the reason.
+    /// Stops a container whose namespace owner exited, and returns the task error.
     async fn abandon(&self, id: &ContainerId) -> TaskError {
         self.is_abandoned.store(true, Ordering::Relaxed);
         self.stop_unneeded(id).await;
         Failure::Abandoned.into()
     }
 
-    /// Returns the container of an earlier task, if it has the name that the service asks for.
+    /// Returns an earlier task's container that holds the requested container name.
     fn name_holder(&self) -> Option<ContainerView> {
         let name = container::container_name(&self.context);
         let holder = self.engine.containers.get(&name).ok()?;
         let label = |key: &str| holder.spec.program.labels.get(key).map(String::as_str);
         let project = self.spec().and_then(|spec| spec.labels.get(LABEL_PROJECT)).map(String::as_str);
-        // Another service of the application has had the name before.
+        // The name previously belonged to another service in the same application.
         let is_past = holder.state.status == ContainerStatus::Exited
             && label(LABEL_TASK_NAME).is_some()
             && project.is_some_and(|project| label(LABEL_PROJECT) == Some(project));
         let is_own = label(LABEL_SERVICE_NAME) == Some(self.context.task.service_name.as_str());
-        // If it is the name of somebody else's container, the engine refuses it.
+        // Leave unrelated containers alone; the engine reports the name conflict.
         (holder.name == name && (is_own || is_past)).then_some(holder)
     }
 
-    /// Gives the name back to the container that served before, if it serves on: after an update that was taken back.
+    /// Returns the container name to a predecessor that is still running, as after a rolled-back update.
     async fn return_name(&self) {
         let name = container::container_name(&self.context);
         let own = container::task_name(&self.context);
@@ -236,13 +235,18 @@ impl Controller {
             other.id != view.id
                 && other.state.status == ContainerStatus::Running
                 && task(other).starts_with(&slot)
-                // A successor with another name keeps that.
+                // Skip a successor that has a different custom name.
                 && other.name == task(other)
         };
         let Some(other) = self.engine.containers.list().into_iter().find(serves) else { return };
         for (id, name) in [(&view.id, &own), (&other.id, &name)] {
             if let Err(error) = self.engine.containers.rename(id.as_str(), name).await {
-                tracing::debug!(container = id.short(), name, error = error.full_message(), "return a name");
+                tracing::debug!(
+                    container = id.short(),
+                    name,
+                    error = error.full_message(),
+                    "failed to restore the container name"
+                );
                 return;
             }
         }
@@ -252,7 +256,7 @@ impl Controller {
         *self.known.lock() = Some(id.clone());
     }
 
-    /// The present state of the container.
+    /// Returns the container's current state, if it exists.
     fn view(&self) -> Option<ContainerView> {
         let known = self.known.lock().clone();
         if let Some(id) = known {
@@ -267,7 +271,8 @@ impl Controller {
         self.view().ok_or_else(|| Failure::Gone(self.context.task.id.clone()).into())
     }
 
-    /// The ports on which the other containers of the service listen that run here. New ones may not have opened all.
+    /// Returns the `ports` on which the service's other local containers listen. Skips recently started
+    /// containers, which may not have opened all of theirs.
     fn usual(&self, ports: &[u16]) -> Vec<u16> {
         let service = self.context.task.service_id.as_str();
         let is_old =
@@ -288,8 +293,8 @@ impl Controller {
         open.into_iter().collect()
     }
 
-    /// Waits until the container's program listens on its ports: those of its predecessor, so that an update loses nothing, or
-    /// else all that the file publishes. One that takes very long counts all the same.
+    /// Waits until the container listens on the same ports as its predecessor, so that an update drops no
+    /// traffic, or else on all `ports`. A timeout counts as success.
     async fn listening(&self, id: &ContainerId, ports: &[u16]) -> Result<(), TaskError> {
         if ports.is_empty() {
             return Ok(());
@@ -313,7 +318,7 @@ impl Controller {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        tracing::info!(task = %self.context.task.id, ?ports, "the program does not listen, and counts as running");
+        tracing::info!(task = %self.context.task.id, ?ports, "timed out waiting for the container to listen on its ports; treating it as running");
         Ok(())
     }
 
@@ -321,8 +326,8 @@ impl Controller {
         self.context.task.spec.lifecycle
     }
 
-    /// Whether a user has stopped the container, and may start it again. Its task goes on meanwhile, so it keeps its
-    /// addresses, and no successor can take its data.
+    /// Returns whether a user stopped the container and may restart it. The task stays active, so it keeps
+    /// its addresses and no successor can take its data.
     fn stays_stopped(&self, view: &ContainerView) -> bool {
         let containers = &self.engine.containers;
         self.lifecycle().is_compose()
@@ -333,9 +338,9 @@ impl Controller {
 
     fn condition_of(&self, view: &ContainerView) -> Option<(TaskCondition, String)> {
         if self.stays_stopped(view) {
-            Some((TaskCondition::Stopped, format!("a user has stopped container {}", view.name)))
+            Some((TaskCondition::Stopped, format!("container {} was stopped by a user", view.name)))
         } else if view.state.status == ContainerStatus::Paused && !self.engine.containers.is_held(&view.id) {
-            Some((TaskCondition::Paused, format!("a user has paused container {}", view.name)))
+            Some((TaskCondition::Paused, format!("container {} was paused by a user", view.name)))
         } else if is_unhealthy(view) {
             Some((TaskCondition::Unhealthy, unhealthy(view).to_string()))
         } else {
@@ -359,7 +364,7 @@ impl Controller {
         }
     }
 
-    /// Why a container has ended before it was ready.
+    /// Returns the error for a container that exited before it was ready.
     fn too_soon(&self, view: &ContainerView) -> TaskError {
         match self.engine.containers.was_stopped(view.id.as_str()) {
             true => Failure::Stopped.into(),
@@ -375,17 +380,21 @@ impl Controller {
             Lifecycle::Compose | Lifecycle::Once => "gantry compose start".to_owned(),
         };
         let reason =
-            format!("its task of service {service} has ended. To get a new container, run `{command}`");
+            format!("its task in service {service} has terminated; to get a new container, run `{command}`");
         self.engine.containers.disable(id.as_str(), reason).await;
     }
 
-    /// Stops a container that is of no use any more.
+    /// Disables and stops a container that is no longer needed.
     async fn stop_unneeded(&self, id: &ContainerId) {
         self.disable(id).await;
         if let Err(error) = self.engine.containers.stop(id.as_str(), None, None).await
             && error.kind() != ErrorKind::NotModified
         {
-            tracing::warn!(container = id.short(), error = error.full_message(), "stop a useless container");
+            tracing::warn!(
+                container = id.short(),
+                error = error.full_message(),
+                "failed to stop an unneeded container"
+            );
         }
     }
 
@@ -395,7 +404,8 @@ impl Controller {
         unhealthy(view).into()
     }
 
-    /// Waits for the container's end. `docker restart` is none, and with Compose's lifecycle neither is `docker stop`.
+    /// Waits for the container to exit. Ignores `docker restart` and, with the Compose lifecycle,
+    /// `docker stop`.
     async fn ended(&self, id: &ContainerId) -> Result<TaskExit, TaskError> {
         loop {
             let wait = self.engine.containers.wait(id.as_str(), WaitCondition::NotRunning)?;
@@ -418,7 +428,7 @@ impl Controller {
             return match exit.error {
                 Some(error) if !error.is_empty() => Err(Failure::Recorded(error).into()),
                 _ if self.was_interrupted() => Err(Failure::MachineDown.into()),
-                // The managers did not want that, so it is no success, whatever the exit code says.
+                // A stop that the managers did not request is a failure, regardless of the exit code.
                 _ if self.engine.containers.was_stopped(id.as_str()) => Err(Failure::Stopped.into()),
                 _ => match self.view().as_ref().and_then(external_cause) {
                     Some(failure) => Err(failure.into()),
@@ -428,13 +438,14 @@ impl Controller {
         }
     }
 
-    /// Whether no other task takes its place when it ends.
+    /// Returns whether the restart policy prevents this task from being replaced.
     fn runs_once(&self) -> bool {
         let policy = self.context.task.spec.restart_policy.as_ref();
         policy.and_then(|policy| policy.condition) == Some(RestartCondition::Never)
     }
 
-    /// Returns when the container becomes unhealthy, if it is to be replaced then.
+    /// Waits until the container becomes unhealthy. Never returns if the task is not replaced for that
+    /// reason.
     async fn unhealthy(&self, id: &ContainerId) -> Box<ContainerView> {
         if !self.runs_once()
             && !self.lifecycle().is_compose()
@@ -445,14 +456,14 @@ impl Controller {
         std::future::pending().await
     }
 
-    /// What makes the service a function, if it is one.
+    /// Returns the service's function configuration, if it is a function.
     fn function(&self) -> Result<Option<Function>, TaskError> {
         let mut labels = self.spec().map(|spec| spec.labels.clone()).unwrap_or_default();
         labels.extend(self.context.task.service_labels.clone());
         Function::from_labels(&labels).map_err(|reason| Failure::FunctionLabels { reason }.into())
     }
 
-    /// Begins to take calls, if the service is a function and this was not done yet.
+    /// Starts the invocation server if the service is a function and the server is not running yet.
     async fn open(&self, view: &ContainerView) -> Result<(), TaskError> {
         let Some(function) = self.function()? else { return Ok(()) };
         let mut calls = self.calls.lock().await;
@@ -464,7 +475,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Takes no more connections from nodes that have not learned that the task was told to stop.
+    /// Removes the task from the routing mesh, rejecting new connections from nodes that have not seen its
+    /// stop request.
     async fn leave_mesh(&self, view: &ContainerView) {
         let endpoints = view.network.networks.values().filter_map(|membership| membership.endpoint.as_ref());
         let addresses: Vec<IpAddr> =
@@ -475,22 +487,22 @@ impl Controller {
         let networks = Arc::clone(&self.own_networks.networks);
         if let Ok(Err(error)) = gantry_task::spawn_blocking(move || networks.close_in_mesh(&addresses)).await
         {
-            tracing::warn!(error = chain(&error), "the mesh still leads to a task that is stopped");
+            tracing::warn!(error = chain(&error), "failed to remove a stopped task from the routing mesh");
         }
     }
 
-    /// Takes no more calls, and waits for the open ones as long as the container may take to end.
+    /// Stops accepting invocations and drains those in flight for up to the stop timeout.
     async fn close(&self, view: &ContainerView) {
         if let Some(server) = self.calls.lock().await.take() {
             server.finish(hooks::time_of(view.spec.program.stop_timeout)).await;
         }
-        // Some may be those of a daemon that died.
+        // Also remove invocation containers left by a crashed daemon.
         if !matches!(self.function(), Ok(None)) {
             functions::clear(&self.engine, view).await;
         }
     }
 
-    /// The request for a usual container of the task.
+    /// Builds the create request for the task's regular container.
     fn request(&self) -> Result<CreateRequest, TaskError> {
         let company = |service: &str| colocated_container(&self.engine, service, self.context.task.slot);
         let mut request =
@@ -503,7 +515,8 @@ impl Controller {
         Ok(request)
     }
 
-    /// Refuses to go on without the data that the managers expect here. They may not know yet that it is gone.
+    /// Fails if a volume that the managers expect on this node is missing or was replaced. Their inventory
+    /// may be stale.
     async fn check_volumes(&self) -> Result<(), TaskError> {
         for expected in self.context.task.volumes.iter().filter(|volume| !volume.id.is_empty()) {
             if self.engine.volumes.id(&expected.name).await.as_ref() != Some(&expected.id) {
@@ -513,13 +526,13 @@ impl Controller {
         Ok(())
     }
 
-    /// The named volumes of a replica's container.
+    /// Returns the volume mounts of a replica's container.
     fn volume_mounts<'v>(&self, view: &'v ContainerView) -> impl Iterator<Item = &'v MountPoint> + use<'v> {
         let is_replica = self.context.task.slot != 0;
         view.mounts.iter().filter(move |mount| is_replica && mount.r#type == "volume")
     }
 
-    /// Gives the volumes their ids before the container can write to them.
+    /// Assigns volume IDs before the container can write to the volumes.
     async fn identify_volumes(&self, view: &ContainerView) -> Result<(), TaskError> {
         let (task, names) = (&self.context.task, self.context.task.replica().anonymous_volumes());
         let named: Vec<String> =
@@ -543,7 +556,7 @@ impl Controller {
         volumes
     }
 
-    /// Makes the container with all that it needs.
+    /// Prepares images, networks and volumes, and creates the container.
     async fn make(&self) -> Result<(), TaskError> {
         let spec = self.spec().ok_or_else(|| Failure::NoSpec(self.context.task.id.clone()))?;
         self.check_volumes().await?;
@@ -562,7 +575,7 @@ impl Controller {
         }
         debug_assert!(request.spec.program.labels.contains_key(LABEL_TASK_ID));
         step("create container", &[], self.create(spec, request)).await?;
-        // The managers learn the ids when the task is ready. Its start can take minutes.
+        // Assign IDs now so that they are reported with the `Ready` state. Starting can take minutes.
         self.identify_volumes(&self.needed()?).await?;
         self.is_prepared.store(true, Ordering::Relaxed);
         Ok(())
@@ -576,7 +589,8 @@ impl Controller {
             let request = request.clone();
             let create = async move {
                 let _creating = creating;
-                // If the task is stopped between these two steps, nobody would give the name back.
+                // Run both steps in a detached task: cancellation in between would leave the old container
+                // without its name.
                 if let Some(holder) = holder {
                     free_name(&engine, &holder).await?;
                 }
@@ -584,7 +598,7 @@ impl Controller {
             };
             match gantry_task::spawn(create).await? {
                 Err(gantry_engine::Error::NameInUse { .. }) if tries < MAX_NAME_ATTEMPTS => {
-                    // A container that is being renamed keeps its old name until the disk has the new one.
+                    // A container keeps its old name until the rename is persisted.
                     tokio::time::sleep(POLL_INTERVAL * (1 << tries)).await;
                     tries += 1;
                 }
@@ -595,7 +609,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Starts the container, and waits until it serves.
+    /// Starts the container and waits until it is ready to serve.
     async fn begin(&self) -> Result<(), TaskError> {
         let view = self.needed()?;
         if !self.is_prepared.load(Ordering::Relaxed) {
@@ -605,19 +619,20 @@ impl Controller {
         let task = &self.context.task;
         let is_job = task.work.is_some() || task.job_iteration.is_some();
         if is_job && view.state.status != ContainerStatus::Created {
-            // An earlier daemon has started it. If it ends just now, another start would do its work twice.
+            // A previous daemon started the job. If it has just exited, starting it again would run it twice.
             return Ok(());
         }
         if view.state.status == ContainerStatus::Paused {
-            // An earlier daemon has started it, and a user or a move has frozen it since.
+            // A previous daemon started the container, and a user or a live migration has since paused it.
             return Ok(());
         }
         if task.moved_from.is_some() && view.state.status == ContainerStatus::Running {
-            // It has served a moment ago, and its first health check may be a long interval away.
+            // A migrated container was serving a moment ago, so do not wait a full interval for its first
+            // health check.
             return self.engine.containers.resume(view.id.as_str(), None).await.map_err(TaskError::from);
         }
         if self.lifecycle().is_compose() && view.state.status == ContainerStatus::Exited {
-            // An earlier daemon has started it, and it has ended or was stopped since.
+            // A previous daemon started the container, and it has since exited or been stopped.
             self.has_run.store(true, Ordering::Relaxed);
             return self.serving(&view.id).await;
         }
@@ -635,19 +650,20 @@ impl Controller {
             return self.open(&self.needed()?).await;
         }
         if is_job {
-            // Nobody is sent to it, and it may have done its work already.
+            // Jobs receive no traffic and may have finished already.
             return Ok(());
         }
         if let Some(transfer) = &task.spec.handover.state
             && step("take over", &[], handover::supervise(&self.engine, &view, transfer)).await?
         {
-            // Nobody else has the state now, so it serves whatever its health check will say.
+            // This container now has the only copy of the state, so it must serve regardless of its health
+            // check.
             return Ok(());
         }
         step("wait until it serves", &[], self.serving(&view.id)).await
     }
 
-    /// Removes the container, and what only it has needed.
+    /// Removes the container and the resources that only it used.
     async fn erase(&self, view: &ContainerView) -> Result<(), TaskError> {
         let options = RemoveOptions { force: true, volumes: true, link: false };
         match self.engine.containers.remove(view.id.as_str(), options).await {
@@ -675,8 +691,8 @@ impl Controller {
         }
     }
 
-    /// Whether the program has done its work before it could count as running. That is no failure if it has no ports, and either
-    /// runs only once or has no health check.
+    /// Returns whether the container completed successfully before becoming ready. This requires that it has
+    /// no ports, and either runs once or has no health check.
     fn is_done(&self) -> bool {
         let (Some(view), Some(spec)) = (self.view(), self.spec()) else { return false };
         view.state.status == ContainerStatus::Exited
@@ -694,7 +710,7 @@ async fn free_name(engine: &Engine, holder: &ContainerView) -> Result<(), gantry
         (holder.id.as_str(), holder.spec.program.labels.get(LABEL_TASK_NAME).map_or("", String::as_str));
     match engine.containers.rename(id, task).await {
         Err(error) if engine.containers.get(id).is_ok_and(|now| now.name == holder.name) => Err(error),
-        // The holder's own task may have given the name back meanwhile, or removed the container.
+        // The holder's own task may have concurrently released the name or removed the container.
         _ => Ok(()),
     }
 }
@@ -711,7 +727,7 @@ fn unhealthy(view: &ContainerView) -> Failure {
     Failure::Unhealthy { output: last.map(|check| check.output.trim().to_owned()).unwrap_or_default() }
 }
 
-/// Why a container that should run has ended.
+/// Returns the error for a container that exited unexpectedly.
 fn ended(view: &ContainerView) -> TaskError {
     match (view.state.error.as_str(), view.state.exit_code) {
         ("", 0) => Failure::NeverReady.into(),
@@ -720,13 +736,13 @@ fn ended(view: &ContainerView) -> TaskError {
     }
 }
 
-/// Returns the failure of a container that the OOM killer or a reboot has ended.
+/// Returns the failure if the container was terminated by the OOM killer or a reboot.
 fn external_cause(view: &ContainerView) -> Option<Failure> {
     let (state, code) = (&view.state, view.state.exit_code);
     if let Some(reason) = state.oom_reason(view.spec.resources.memory) {
         return Some(Failure::OutOfMemory { code, reason });
     }
-    // A program that ends cleanly at a shutdown has not finished its work either.
+    // Even a clean exit during host shutdown does not mean that the work finished.
     (state.is_halted || state.is_lost && state.error.is_empty()).then_some(Failure::Rebooted(code))
 }
 
@@ -761,7 +777,7 @@ impl TaskController for Controller {
     }
 
     async fn wait(&self) -> Result<TaskExit, TaskError> {
-        // This future lives as long as the task. So it keeps no view, and the large steps are boxed.
+        // This future lives as long as the task, so keep it small: drop the view and box the large steps.
         self.has_run.store(true, Ordering::Relaxed);
         let view = Box::new(self.needed()?);
         if view.state.status == ContainerStatus::Running {
@@ -770,7 +786,7 @@ impl TaskController for Controller {
         }
         let (id, owners, has_check) = (view.id.clone(), owners(&view), view.spec.program.health.is_some());
         drop(view);
-        // Whoever stops the container must not see that as its own end.
+        // Stop the container in the branch handlers, so that `ended` does not report that as a normal exit.
         let exit = tokio::select! {
             exit = self.ended(&id) => exit,
             view = self.unhealthy(&id), if has_check => Err(Box::pin(self.give_up(&view)).await),
@@ -785,7 +801,8 @@ impl TaskController for Controller {
         let Some(view) = self.view() else { return Ok(()) };
         self.disable(&view.id).await;
         if self.engine.containers.is_held(&view.id) && view.state.status != ContainerStatus::Exited {
-            // Its twin on another node lives on, so this one must not say goodbye. If this fails, the stop below says why.
+            // The migrated copy is running on another node, so skip the graceful shutdown. If the kill fails,
+            // the stop below reports the error.
             drop(self.engine.containers.kill(view.id.as_str(), None).await);
         }
         self.leave_mesh(&view).await;
@@ -800,7 +817,8 @@ impl TaskController for Controller {
         }
         let stopped = self.engine.containers.stop(view.id.as_str(), None, None).await;
         self.return_name().await;
-        // A berth is kept for a container that has never run, and the managers give its addresses to others now.
+        // A container that never started would keep its shared sandbox alive while the managers reassign the
+        // addresses.
         let is_awaited =
             |view: &ContainerView| view.spec.shared_sandbox.is_some() && view.state.started_at.is_none();
         if let Some(view) = self.view().filter(is_awaited) {
@@ -838,7 +856,7 @@ impl TaskController for Controller {
         match self.view() {
             Some(view) => self.condition_of(&view),
             None => {
-                let removed = || (TaskCondition::Stopped, "a user has removed its container".to_owned());
+                let removed = || (TaskCondition::Stopped, "the container was removed by a user".to_owned());
                 self.has_run.load(Ordering::Relaxed).then(removed)
             }
         }

@@ -1,32 +1,32 @@
-//! A number that a user measures, for the scaler. An address gives it as plain text, as JSON, or as Prometheus answers a
-//! query (`/api/v1/query`).
+//! Fetches custom autoscaling metrics. The endpoint may return a plain-text number, JSON or a Prometheus
+//! query result (`/api/v1/query`).
 
 use serde_json::Value;
 use tokio::io::AsyncReadExt;
 
-/// The longest answer.
+/// Maximum response size in bytes.
 const MAX_RESPONSE_SIZE: u64 = 1 << 20;
 
-/// Why there is no number.
+/// An error in fetching a custom metric.
 #[derive(Debug, thiserror::Error)]
 pub enum MetricError {
-    /// The address does not answer.
+    /// The HTTP request failed.
     #[error(transparent)]
     Fetch(#[from] gantry_http_client::Error),
-    /// The answer breaks off.
-    #[error("read the answer of {0}")]
+    /// The response body could not be read.
+    #[error("failed to read the response from {0}")]
     Read(String, #[source] std::io::Error),
-    /// The answer is something else.
-    #[error("{address} gives no number, but {answer:?}")]
+    /// The response contains no usable number.
+    #[error("expected a number from {address}, got {answer:?}")]
     NoNumber {
-        /// The address.
+        /// URL of the metric endpoint.
         address: String,
-        /// The begin of the answer.
+        /// First 100 characters of the response.
         answer: String,
     },
 }
 
-/// The number that an address gives now.
+/// Fetches the current metric value from `address`.
 pub async fn fetch(address: &str, config: &gantry_http_client::Config) -> Result<f64, MetricError> {
     let mut answer = Vec::new();
     let content = gantry_http_client::fetch(address, config).await?;
@@ -47,8 +47,8 @@ fn number(answer: &str) -> Option<f64> {
     number.filter(|number: &f64| number.is_finite())
 }
 
-/// A number alone, or the result of a query. If that has several series, they are added. If it has none, perhaps the program
-/// that counts is dead.
+/// Extracts a bare number or a Prometheus result, summing multiple series. An empty result yields `None`
+/// rather than 0, because the exporter may be down.
 fn in_json(answer: &Value) -> Option<f64> {
     let sample = |sample: &Value| sample.get(1)?.as_str()?.parse::<f64>().ok();
     let result = &answer["data"]["result"];

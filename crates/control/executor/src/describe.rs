@@ -12,20 +12,20 @@ use std::collections::BTreeMap;
 /// The parts of the description that do not change while the daemon runs.
 #[derive(Debug, Clone)]
 pub struct Description {
-    /// Host name.
+    /// The node's hostname.
     pub hostname: String,
-    /// Facts about the machine.
+    /// Host information such as architecture, CPUs and memory.
     pub host: Host,
-    /// Labels of the daemon, `key=value`.
+    /// Daemon labels as `key=value`.
     pub labels: Vec<String>,
-    /// The generic resources that the settings name.
+    /// Generic resources from the daemon configuration.
     pub resources: Vec<GenericResource>,
-    /// Where it serves its API and its panel.
+    /// Addresses on which the node serves its API and dashboard.
     pub addresses: Vec<String>,
 }
 
 impl Description {
-    /// The description in the cluster's form, with the names of the node's devices.
+    /// Builds the node description sent to the managers, including the given device names.
     pub fn node(&self, engine: &Engine, devices: Vec<String>) -> NodeDescription {
         let labels: BTreeMap<String, String> = self
             .labels

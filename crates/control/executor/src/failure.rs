@@ -1,4 +1,4 @@
-//! Why a task fails on this node, besides the errors of the engine. Texts that begin with `task:` are SwarmKit's.
+//! Task failures other than engine errors. Messages prefixed with `task:` follow SwarmKit.
 
 use crate::pull::PullError;
 use gantry_linux::root::RootError;
@@ -14,9 +14,9 @@ use std::time::Duration;
 pub(crate) enum Failure {
     #[error("task {0} has no container specification")]
     NoSpec(TaskId),
-    #[error("image {name} is not on this node, nor on a manager")]
+    #[error("image {name} was not found on this node or on any manager")]
     NoImage { name: String, source: PullError },
-    #[error("make network {name} on this node")]
+    #[error("failed to create network {name} on this node")]
     Network { name: String, source: NetworkError },
     #[error("container:{name} {reason}")]
     Shared { name: String, reason: &'static str },
@@ -24,17 +24,17 @@ pub(crate) enum Failure {
     NameInUse(String),
     #[error("volume {0} is missing on this node, or was replaced by another one")]
     VolumeMissing(String),
-    #[error("the container of task {0} is gone")]
+    #[error("the container of task {0} no longer exists")]
     Gone(TaskId),
-    #[error("task {0} has no container on this node any more")]
+    #[error("task {0} no longer has a container on this node")]
     NoLog(TaskId),
-    #[error("the container was stopped by somebody else than the managers")]
+    #[error("the container was stopped outside the orchestrator")]
     Stopped,
-    #[error("its machine went down")]
+    #[error("the task's node went down")]
     MachineDown,
-    #[error("the container has ended whose namespaces this one shares")]
+    #[error("the container whose namespaces this one shares has exited")]
     Abandoned,
-    #[error("task: the program ended before it was ready")]
+    #[error("task: the process exited before it was ready")]
     NeverReady,
     #[error("task: non-zero exit ({0})")]
     Exit(i32),
@@ -42,65 +42,65 @@ pub(crate) enum Failure {
     OutOfMemory { code: i32, reason: String },
     #[error("task: exit ({0}): the node rebooted")]
     Rebooted(i32),
-    /// The container's record keeps only the text of its error.
+    /// An error from the container record, which only stores the message.
     #[error("{0}")]
     Recorded(String),
-    #[error("task: unhealthy container{}", quoted(": the last check said: ", .output))]
+    #[error("task: unhealthy container{}", quoted(": last health check output: ", .output))]
     Unhealthy { output: String },
     #[error("hook {line:?}")]
     Hook { line: String, source: gantry_engine::Error },
     #[error("hook {line:?}: exit code {code}{}", quoted(": ", .output))]
     HookExit { line: String, code: i32, output: String },
-    #[error("begin the hand-over")]
+    #[error("failed to start the handover")]
     BeginHandover(#[source] RootError),
-    #[error("hand-over: {0}")]
+    #[error("handover failed: {0}")]
     Handover(HandoverError),
-    #[error("read the labels of the function: {reason}")]
+    #[error("invalid function labels: {reason}")]
     FunctionLabels { reason: gantry_model::function::InvalidFunction },
-    #[error("take the calls of function {name} from its container")]
+    #[error("failed to obtain the listening socket of function {name} from its container")]
     FunctionSocket { name: String, source: io::Error },
-    #[error("read the log of a run")]
+    #[error("failed to read the run log")]
     RunLog(#[source] io::Error),
-    #[error("call its container")]
+    #[error("failed to call the job's container")]
     Call(#[source] io::Error),
-    #[error("call its container: it had ended before (see: gantry service logs {service})")]
+    #[error("failed to call the job's container: it has already exited (see: gantry service logs {service})")]
     ResidentEnded { service: String },
-    #[error("its container was stopped")]
+    #[error("the job's container was stopped")]
     ResidentStopped,
-    #[error("POST {path} was answered with {status}")]
+    #[error("POST {path} returned {status}")]
     Answer { path: String, status: http::StatusCode },
-    #[error("the daemon of its node has restarted during the call")]
+    #[error("the node's daemon restarted during the call")]
     Restarted,
 }
 
-/// Why a handover was given up.
+/// The reason that a handover was aborted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandoverError {
-    #[error("one of the programs has given up")]
+    #[error("one of the processes aborted it")]
     Declined,
-    #[error("the new program was not ready within {0:?}")]
+    #[error("the new process was not ready within {0:?}")]
     NotReady(Duration),
-    #[error("the old program did not give its state within {0:?}")]
+    #[error("the old process did not send its state within {0:?}")]
     NotGiven(Duration),
-    #[error("the new program did not take the state within {0:?}")]
+    #[error("the new process did not accept the state within {0:?}")]
     NotTaken(Duration),
-    #[error("the old program has ended before it gave its state")]
+    #[error("the old process exited before sending its state")]
     OldEnded,
-    #[error("the new program has ended{}", .0.map(|code| format!(" with exit code {code}")).unwrap_or_default())]
+    #[error("the new process exited{}", .0.map(|code| format!(" with code {code}")).unwrap_or_default())]
     NewEnded(Option<i32>),
-    #[error("ask the old program: {}", chain(.0))]
+    #[error("cannot notify the old process: {}", chain(.0))]
     Marker(RootError),
-    #[error("ask the old program: {0}")]
+    #[error("cannot notify the old process: {0}")]
     Trigger(<HandoverTrigger as FromStr>::Err),
-    #[error("ask the old program: {}", .0.full_message())]
+    #[error("cannot notify the old process: {}", .0.full_message())]
     Signal(gantry_engine::Error),
-    #[error("ask the old program: POST {path} was answered with {status}")]
+    #[error("cannot notify the old process: POST {path} returned {status}")]
     Status { path: String, status: http::StatusCode },
-    #[error("ask the old program: POST {path}: {cause}")]
+    #[error("cannot notify the old process: POST {path}: {cause}")]
     Post { path: String, cause: io::Error },
 }
 
-/// A program's output after its introduction, or nothing.
+/// Prefixes `output` with `introduction`, or returns an empty string if there is no output.
 fn quoted(introduction: &str, output: &str) -> String {
     if output.is_empty() { String::new() } else { format!("{introduction}{output}") }
 }

@@ -1,4 +1,5 @@
-//! Fault injection on one node (docs/game-day.md). The leader decides; this module runs the injector processes.
+//! Fault injection on one node (docs/game-day.md). The leader decides; this module runs the injector
+//! processes.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -27,26 +28,26 @@ pub struct FaultAgent {
     pub name: String,
     /// The containers that faults target.
     pub engine: Engine,
-    /// The cluster, for its time.
+    /// Cluster handle, used to read the cluster time.
     pub cluster: Cluster,
-    /// Counts the requests during a fault.
+    /// HTTP ingress, which provides request metrics during a fault.
     pub http_ingress: Arc<HttpIngress>,
     /// The injections on this node.
     pub injections: Injections,
 }
 
-/// Removes what an earlier daemon has left, and ends all injections at `stop`.
+/// Cleans up injections left by a previous daemon, then stops all injections when `stop` is canceled.
 pub async fn run(agent: Arc<FaultAgent>, stop: CancellationToken) {
     injections::recover(&agent).await;
     stop.cancelled().await;
-    agent.injections.end_where(|_| true, "the daemon has ended").await;
+    agent.injections.end_where(|_| true, "the daemon shut down").await;
 }
 
-/// Stores that the fault with this name and id is stopped.
+/// Marks the fault with this name and ID as stopped in the store.
 ///
 /// # Errors
 ///
-/// Fails if there is no fault with this name, or no leader.
+/// Fails if the fault does not exist or there is no leader.
 pub async fn mark_stopped(cluster: &Cluster, name: &str, id: &ResourceId) -> gantry_cluster::Result<()> {
     let stop = |stored: &ResourceId, status: &mut FaultStatus| {
         stored == id && status.stopped_at.replace(cluster.now()).is_none()

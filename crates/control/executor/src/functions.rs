@@ -1,8 +1,8 @@
-//! Functions: a task that starts a container for each call.
+//! Functions: tasks that start a container for each invocation.
 //!
-//! The task's own container, the host, has the image's file system but not its program. It holds the network, and the socket to
-//! which calls come. This module takes them from that socket. The containers of calls share the host's network, so they start
-//! without one of their own. What they write to their standard error goes into the host's log.
+//! The task's own container, the *host*, has the image's filesystem but does not run its command. It holds
+//! the network namespace and the listening socket from which this module accepts requests. Invocation
+//! containers join the host's network, so they need no network setup. Their stderr goes to the host's log.
 
 mod call;
 mod cgi;
@@ -35,50 +35,52 @@ use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long the host may take until it listens.
+/// Timeout for the host container to start listening.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often that is looked at.
+/// Polling interval while waiting on a socket.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// How many pieces of a log wait. More are dropped: a caller must not wait for a log.
+/// Number of queued log chunks. Excess chunks are dropped so that logging never blocks a request.
 const LOG_QUEUE_SIZE: usize = 1024;
-/// How many connections a function has at most, and how many of them one client. The node's routers limit their own clients.
+/// Connection limit per function. The per-client limit below does not apply to the node's reverse proxies,
+/// which limit their own clients.
 const MAX_CONNECTIONS: usize = 1024;
 const MAX_CONNECTIONS_PER_CLIENT: usize = 256;
-/// How often the warm containers are looked at.
+/// Interval for checking warm containers.
 const WARM_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Answers the calls of one task. Dropping it ends all of them.
+/// Invocation server for one task. Dropping it aborts all invocations.
 #[derive(Debug)]
 pub(crate) struct Server {
     shared: Arc<Shared>,
     calls: TaskTracker,
 }
 
-/// What all calls of a task share.
+/// State shared by all invocations of a task.
 #[derive(Debug)]
 struct Shared {
     engine: Engine,
     function: Function,
     /// The name of the service.
     name: String,
-    /// The request for the container of a call.
+    /// Create request for an invocation container.
     request: CreateRequest,
-    /// The addresses at which containers reach their node. Its routers come from there.
+    /// Gateway addresses of the host's networks, from which the node's reverse proxies connect.
     gateways: Vec<IpAddr>,
     guests: Arc<ConnectionLimiter>,
     permits: Arc<Semaphore>,
     warm: Mutex<Vec<Call>>,
-    /// Told when one of these is taken.
+    /// Signaled when a warm container is taken.
     taken: Notify,
     log: mpsc::Sender<bytes::Bytes>,
-    /// No new calls.
+    /// Canceled to stop accepting new invocations.
     closing: CancellationToken,
-    /// No calls at all.
+    /// Canceled to abort in-flight invocations.
     end: CancellationToken,
 }
 
 impl Server {
-    /// Begins to take calls from a host. `request` is the one for a usual container of the service.
+    /// Starts accepting invocations on the host's socket. `request` is the create request for a regular
+    /// container of the service.
     pub async fn open(
         engine: &Engine,
         host: &ContainerView,
@@ -86,7 +88,7 @@ impl Server {
         function: Function,
         request: CreateRequest,
     ) -> Result<Self, TaskError> {
-        // Those of a daemon that died. Nobody waits for their answers.
+        // Remove invocation containers left by a crashed daemon; their clients have disconnected.
         clear(engine, host).await;
         let listener =
             socket(host).await.map_err(|source| Failure::FunctionSocket { name: name.to_owned(), source })?;
@@ -112,14 +114,14 @@ impl Server {
         Ok(Self { shared, calls })
     }
 
-    /// Takes no more calls, and waits for the open ones.
+    /// Stops accepting invocations and waits up to `grace` for those in flight.
     pub async fn finish(self, grace: Duration) {
         self.shared.closing.cancel();
         self.calls.close();
         if tokio::time::timeout(grace, self.calls.wait()).await.is_err() {
             tracing::info!(
                 function = self.shared.name,
-                "calls are cut off, because they take longer than the grace period"
+                "aborting function calls that exceeded the stop grace period"
             );
         }
     }
@@ -132,24 +134,27 @@ impl Drop for Server {
     }
 }
 
-/// Removes the containers of all calls of a host.
+/// Removes all of a host's invocation containers.
 pub(crate) async fn clear(engine: &Engine, host: &ContainerView) {
     let is_call = |view: &ContainerView| {
         view.spec.program.labels.get(request::LABEL_HOST).is_some_and(|id| id == host.id.as_str())
     };
     for call in engine.containers.list().into_iter().filter(is_call) {
         let options = RemoveOptions { force: true, volumes: true, link: false };
-        // It may have ended meanwhile.
+        // The container may already have exited and been removed.
         drop(engine.containers.remove(call.id.as_str(), options).await);
     }
 }
 
-/// Takes the socket of a host.
+/// Duplicates the listening socket from the host container's process.
 async fn socket(host: &ContainerView) -> io::Result<TcpListener> {
     let begun = Instant::now();
     while crate::tcp_sockets::open(host.state.pid, &[PORT]).is_empty() {
         if begun.elapsed() > LISTEN_TIMEOUT {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "it does not listen"));
+            return Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "timed out waiting for the container to listen",
+            ));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -160,7 +165,7 @@ async fn socket(host: &ContainerView) -> io::Result<TcpListener> {
     TcpListener::from_std(socket)
 }
 
-/// A way into the log of a host.
+/// Returns a channel that writes to the host container's log.
 async fn log(engine: &Engine, host: &ContainerView) -> Result<mpsc::Sender<bytes::Bytes>, TaskError> {
     let (sender, mut lines) = mpsc::channel::<bytes::Bytes>(LOG_QUEUE_SIZE);
     let options = AttachOptions { stdin: true, stream: true, ..AttachOptions::default() };
@@ -173,7 +178,7 @@ async fn log(engine: &Engine, host: &ContainerView) -> Result<mpsc::Sender<bytes
                     Some(line) => if input.write_all(&line).await.is_err() { return },
                     None => return,
                 },
-                // The host has ended.
+                // The host container has exited.
                 frame = attached.output.next() => if frame.is_none() { return },
             }
         }
@@ -191,7 +196,7 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, calls: TaskTracker) 
             Ok((stream, client)) => {
                 let client = client.ip().to_canonical();
                 let is_node = shared.gateways.contains(&client);
-                // One that comes too often finds its connection closed.
+                // Close connections that exceed the limit.
                 let Some(guest) = shared.guests.try_acquire((!is_node).then_some(client)) else { continue };
                 let serving = serve(Arc::clone(&shared), stream, client, is_node);
                 let end = shared.end.clone();
@@ -201,7 +206,7 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, calls: TaskTracker) 
                 });
             }
             Err(error) => {
-                tracing::warn!(function = shared.name, %error, "accept a call");
+                tracing::warn!(function = shared.name, %error, "failed to accept a function connection");
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
@@ -209,11 +214,11 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, calls: TaskTracker) 
 }
 
 async fn serve(shared: Arc<Shared>, mut stream: TcpStream, client: IpAddr, is_node: bool) {
-    // Without it, only the last piece of an answer would be late.
+    // A failure would only delay the last chunk of a response.
     let _ = stream.set_nodelay(true);
     let mut caller = Caller { ip: client, is_router: is_node };
     if is_node {
-        // The router has passed on a connection as it is, and says whose it is.
+        // For passthrough connections, the reverse proxy identifies the client with a PROXY header.
         let introduced = tokio::time::timeout(LISTEN_TIMEOUT, read_proxy_header(&mut stream));
         match shared.closing.run_until_cancelled(introduced).await {
             Some(Ok(Ok(Some(ip)))) => caller = Caller { ip, is_router: false },
@@ -237,11 +242,11 @@ async fn serve(shared: Arc<Shared>, mut stream: TcpStream, client: IpAddr, is_no
         }
     };
     if let Err(error) = served {
-        tracing::trace!(%client, %error, "the connection of a call broke");
+        tracing::trace!(%client, %error, "function connection failed");
     }
 }
 
-/// Reads who has sent a connection, if a proxy says so before the first request.
+/// Consumes a PROXY protocol header, if present, and returns the client address.
 async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<Option<IpAddr>> {
     let mut seen = [0; proxy_protocol::MAX_HEADER_LEN];
     loop {
@@ -253,14 +258,14 @@ async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<Option<IpAddr>>
                 return Ok(Some(ip));
             }
             ParsedHeader::Unknown if count == 0 => return Ok(None),
-            // The kernel says that there is something to read, but not that there is more than before.
+            // Poll, because the socket stays readable after `peek` even without new data.
             ParsedHeader::Unknown => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
 
 impl Shared {
-    /// Writes a line for the operator. If the log is behind, it is missing there.
+    /// Writes to the host's log, dropping the line if the queue is full.
     fn log_line(&self, line: impl Into<bytes::Bytes>) {
         let _ = self.log.try_send(line.into());
     }
@@ -269,20 +274,20 @@ impl Shared {
         self.warm.lock()
     }
 
-    /// Starts a container. If nobody waits for it any more, it is removed again.
+    /// Starts an invocation container, which is removed if the caller is canceled.
     async fn make(&self) -> gantry_engine::Result<Call> {
         let (engine, request) = (self.engine.clone(), self.request.clone());
         let made = gantry_task::spawn(async move { Call::begin(&engine, request).await });
-        made.await.unwrap_or(Err(gantry_engine::Error::Cancelled("starting the container of a call")))
+        made.await.unwrap_or(Err(gantry_engine::Error::Cancelled("starting a function container")))
     }
 
-    /// A container for the next call: one that waits for it, or a new one.
+    /// Takes a warm container, or starts a new one if none is available.
     async fn begin(&self) -> gantry_engine::Result<Call> {
         loop {
             let warm = self.warm().pop();
             self.taken.notify_one();
             match warm {
-                // Its program may have ended, because nobody called.
+                // The process may have exited while idle.
                 Some(call) if call.is_over() => {}
                 Some(call) => return Ok(call),
                 None => return self.make().await,
@@ -291,7 +296,7 @@ impl Shared {
     }
 }
 
-/// Keeps as many containers ready as the function's labels say.
+/// Maintains the number of warm containers set in the function's labels.
 async fn keep_warm(shared: Arc<Shared>) {
     while !shared.closing.is_cancelled() {
         let ended = {
@@ -301,8 +306,8 @@ async fn keep_warm(shared: Arc<Shared>) {
             before - warm.len()
         };
         if ended > 0 {
-            // Perhaps it does not wait for input at all. Then it must not be started without end.
-            shared.log_line(format!("{ended} containers that waited for calls have ended by themselves\n"));
+            // Back off to avoid a restart loop if the process never waits for input.
+            shared.log_line(format!("{ended} of the warm containers exited before receiving a call\n"));
             let _ = shared.closing.run_until_cancelled(tokio::time::sleep(WARM_CHECK_INTERVAL)).await;
         }
         let mut may_begin = shared.warm().len() < shared.function.warm;
@@ -311,7 +316,11 @@ async fn keep_warm(shared: Arc<Shared>) {
                 Ok(call) => shared.warm().push(call),
                 Err(error) => {
                     let error = error.full_message();
-                    tracing::warn!(function = shared.name, error, "start a container that waits for calls");
+                    tracing::warn!(
+                        function = shared.name,
+                        error,
+                        "failed to start a warm function container"
+                    );
                     may_begin = false;
                 }
             }
@@ -319,7 +328,7 @@ async fn keep_warm(shared: Arc<Shared>) {
         if !may_begin {
             tokio::select! {
                 () = shared.taken.notified() => {}
-                // Some may have ended by themselves.
+                // Recheck for warm containers that exited on their own.
                 () = tokio::time::sleep(WARM_CHECK_INTERVAL) => {}
                 () = shared.closing.cancelled() => {}
             }

@@ -1,12 +1,13 @@
-//! Generic resources: what this node offers, and what a task gets for its share. Pure.
+//! Generic resources: those that this node advertises, and the devices and variables for a task's allocation.
+//! Performs no I/O.
 
 use gantry_engine::DeviceView;
 use gantry_model::container::DeviceRequest;
 use gantry_model::service::GenericResource;
 use std::collections::BTreeMap;
 
-/// The device that a resource's name stands for: by a whole name, by the part after `=`, or by the first groups of a serial
-/// number, which is how NVIDIA's users write it.
+/// Finds the one device that a named resource refers to. Matches the fully qualified name, the ID after `=`,
+/// or the ID's leading groups, as is customary for NVIDIA GPUs.
 fn device<'d>(resource: &GenericResource, devices: &'d [DeviceView]) -> Option<&'d DeviceView> {
     let asked = resource.name()?;
     let fits = |name: &String| {
@@ -17,18 +18,21 @@ fn device<'d>(resource: &GenericResource, devices: &'d [DeviceView]) -> Option<&
     fitting.next().filter(|_| fitting.next().is_none())
 }
 
-/// Whether a name must stand for a device, even while no file describes one: a whole name, or a serial number of NVIDIA's.
+/// Returns whether `name` is a fully qualified device name or an NVIDIA ID, even if no such device is
+/// currently known.
 fn is_of_device(name: &str) -> bool {
     DeviceRequest::is_name(name) || name.starts_with("GPU-") || name.starts_with("MIG-")
 }
 
-/// `vendor.com/class`.
+/// Returns the device's kind, such as `vendor.com/class`.
 fn kind(device: &DeviceView) -> &str {
     device.names[0].split('=').next().unwrap_or_default()
 }
 
-/// What the settings name, and the vendors' devices under their class. If the settings speak of a class or of one of its
-/// devices, only they count for it. So no device is offered twice.
+/// Returns the resources to advertise: the configured ones, plus discovered devices under their class name.
+///
+/// Configuring a class or one of its devices disables discovery for that class, so no device is advertised
+/// twice.
 pub fn offers(configured: &[GenericResource], devices: &[DeviceView]) -> Vec<GenericResource> {
     let is_usable = |one: &&GenericResource| match device(one, devices) {
         Some(device) => device.is_free,
@@ -44,7 +48,8 @@ pub fn offers(configured: &[GenericResource], devices: &[DeviceView]) -> Vec<Gen
     configured.iter().filter(is_usable).cloned().chain(own).collect()
 }
 
-/// The whole names of the devices in a share. One that has vanished stays, so that the start fails.
+/// Returns the fully qualified names of the devices in `share`. Missing devices are kept so that the
+/// container fails to start.
 pub fn devices(share: &[GenericResource], devices: &[DeviceView]) -> Vec<String> {
     let name = |one: &GenericResource| match one.name() {
         Some(whole) if DeviceRequest::is_name(whole) => Some(whole.to_owned()),
@@ -56,8 +61,8 @@ pub fn devices(share: &[GenericResource], devices: &[DeviceView]) -> Vec<String>
     share.iter().filter_map(name).collect()
 }
 
-/// The variables that tell a task of its share, as Docker's do. A device has its vendor's own name there, which scripts hand on
-/// to `CUDA_VISIBLE_DEVICES`.
+/// Returns Docker's `DOCKER_RESOURCE_*` variables for `share`. Devices use the vendor's own ID, which scripts
+/// pass to `CUDA_VISIBLE_DEVICES`.
 pub fn environment(share: &[GenericResource]) -> Vec<String> {
     let mut kinds: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for one in share.iter().filter(|one| !gantry_model::qos_class::is_link(one.kind())) {

@@ -1,12 +1,12 @@
-//! Brings the state of a program to its successor (docs/handover.md).
+//! Coordinates the handover of a process's state to its successor (docs/handover.md).
 //!
-//! The containers of a slot share a folder in memory. The two programs move the state through it themselves. This module
-//! only tells each when it is its turn, and ends a hand-over that takes too long. It remembers nothing: all that it knows is
-//! in the [`dir`], so the next daemon goes on where this one has died.
+//! The containers in a slot share a tmpfs directory through which the two processes transfer the state
+//! themselves. This module only signals each process in turn and enforces timeouts. All progress is recorded
+//! in the [`dir`], so a restarted daemon can resume a handover.
 //!
 //! ```text
 //! announced ──(new: ready)──▶ asked ──(new: has the state)──▶ taken
-//!     └─────────────────────────┴─────(anybody gives up)────▶ kept
+//!     └─────────────────────────┴─────(any party aborts)────▶ kept
 //! ```
 
 mod dir;
@@ -26,23 +26,24 @@ use gantry_model::task::Task;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Where containers have the folder of their slot.
+/// Mount point of the slot directory inside containers.
 const MOUNT_PATH: &str = "/run/handover";
-/// The variable with the path of a program's own hand-over in it.
+/// Environment variable holding the path of the task's handover directory.
 const ENV_VAR: &str = "GANTRY_HANDOVER";
-/// Label of a container with the name of the folder's volume. The volume has this label, too.
+/// Container label holding the name of the slot directory's volume. The volume has the same label key.
 const LABEL_DIR: &str = "gantry.task.folder";
-/// Label of a container that says how its program is asked. The next version may be asked in another way.
+/// Container label holding the handover trigger. It is stored per container because the next version may use
+/// a different one.
 const LABEL_ASK: &str = "gantry.task.ask";
-/// How often the folder is looked at. Neither program waits for that while it doesn't serve, unless one has failed.
+/// Polling interval for the handover directory. It adds no downtime unless a process has failed.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Gives the container of a task its berth and the folder of its slot, if it has them.
+/// Adds the task's shared sandbox and slot directory, if any, to the container spec.
 pub(crate) fn complete(spec: &mut Spec, task: &Task) {
     let handover = &task.spec.handover;
     spec.shared_sandbox =
         task.shared_sandbox().map(|id| SharedSandbox { id: id.into(), sockets: handover.sockets.clone() });
-    // A service must not name the folder of another one.
+    // Drop any user-supplied value so that a service cannot claim another service's directory.
     spec.program.labels.remove(LABEL_DIR);
     let Some(transfer) = &handover.state else { return };
     let name = format!("handover-{}-{}", task.service_id, task.slot);
@@ -54,7 +55,7 @@ pub(crate) fn complete(spec: &mut Spec, task: &Task) {
         name,
         driver: "local".to_owned(),
         options: options.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
-        // A volume that somebody has made under this name beforehand lacks the label.
+        // The label distinguishes this volume from a preexisting one with the same name.
         labels: [(LABEL_DIR, ""), (gantry_engine::LABEL_SAME, LABEL_DIR)]
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .into(),
@@ -76,7 +77,7 @@ fn label<'v>(view: &'v ContainerView, key: &str) -> Option<&'v str> {
     view.spec.program.labels.get(key).map(String::as_str)
 }
 
-/// The place of the hand-over to a container; `None` if its program takes part in none.
+/// Returns the directory for the handover to a container, or `None` if it does not use handovers.
 fn dir_of(engine: &Engine, view: &ContainerView) -> Option<HandoverDir> {
     let volume = engine.volumes.get(label(view, LABEL_DIR)?).ok()?;
     Some(HandoverDir::new(volume.mountpoint, label(view, LABEL_TASK_ID)?))
@@ -86,7 +87,7 @@ fn runs(view: &ContainerView) -> bool {
     matches!(view.state.status, ContainerStatus::Running | ContainerStatus::Paused)
 }
 
-/// The older containers of the slot that run, the newest first.
+/// Returns the older running containers in the same slot, newest first.
 fn older_containers(engine: &Engine, own: &ContainerView) -> Vec<ContainerView> {
     let is_elder = |other: &ContainerView| {
         runs(other) && other.created < own.created && label(other, LABEL_DIR) == label(own, LABEL_DIR)
@@ -94,14 +95,14 @@ fn older_containers(engine: &Engine, own: &ContainerView) -> Vec<ContainerView> 
     engine.containers.list().into_iter().filter(is_elder).collect()
 }
 
-/// The container that has the state. One that is still waiting for it has been overtaken, and gets it no more.
+/// Returns the container that holds the state, aborting pending handovers to superseded containers.
 fn predecessor(engine: &Engine, own: &ContainerView) -> Option<ContainerView> {
     let has_state =
         |view: &ContainerView| dir_of(engine, view).is_some_and(|dir| dir.give_up() != Outcome::Kept);
     older_containers(engine, own).into_iter().find(has_state)
 }
 
-/// Tells a program that is about to start whether it has a predecessor.
+/// Creates the handover directory before a container starts, which signals that it has a predecessor.
 pub(crate) async fn announce(engine: &Engine, own: &ContainerView) -> Result<(), TaskError> {
     let Some(dir) = dir_of(engine, own).filter(|_| own.state.status == ContainerStatus::Created) else {
         return Ok(());
@@ -115,8 +116,8 @@ pub(crate) async fn announce(engine: &Engine, own: &ContainerView) -> Result<(),
     Ok(begun?.map_err(Failure::BeginHandover)?)
 }
 
-/// Leads a program that has started through its hand-over. Returns whether it has taken the state of a predecessor. After an
-/// error the predecessor still has it.
+/// Drives a started container's handover and returns whether it took over a predecessor's state. On error,
+/// the predecessor keeps the state.
 pub(crate) async fn supervise(
     engine: &Engine,
     own: &ContainerView,
@@ -127,7 +128,7 @@ pub(crate) async fn supervise(
         Some(_) => None,
         None => PendingHandover { engine, own, dir: &dir }.lead(transfer).await.err(),
     };
-    // The new program may have been faster than the one who gives up.
+    // The new process may have completed the handover just before the abort.
     match dir.give_up() {
         Outcome::Absent => Ok(false),
         Outcome::Taken => Ok(true),
@@ -135,7 +136,7 @@ pub(crate) async fn supervise(
     }
 }
 
-/// One hand-over that has no outcome yet. Each `Err` says why it has to be given up.
+/// A handover in progress. Its methods return the reason to abort as their error.
 struct PendingHandover<'a> {
     engine: &'a Engine,
     own: &'a ContainerView,
@@ -159,7 +160,8 @@ impl PendingHandover<'_> {
         tokio::time::timeout(timeout, exchange).await.map_err(|_| self.too_slow(timeout))?
     }
 
-    /// The old program has ended while no daemon ran. It may have left its state.
+    /// Resumes a handover whose old process exited while the daemon was down, provided that it left its
+    /// state.
     async fn alone(&self, timeout: Duration) -> Result<(), HandoverError> {
         if !self.dir.has(Marker::Done) {
             return Err(HandoverError::OldEnded);
@@ -174,7 +176,7 @@ impl PendingHandover<'_> {
         }
     }
 
-    /// Waits for an outcome, or for a mark before it.
+    /// Waits until the handover has an outcome or `mark` appears.
     async fn until(&self, old: Option<&ContainerView>, mark: Option<Marker>) -> Result<(), HandoverError> {
         let now = |view: &ContainerView| self.engine.containers.get(view.id.as_str()).ok();
         while self.dir.outcome().is_none() && !mark.is_some_and(|mark| self.dir.has(mark)) {
@@ -190,7 +192,7 @@ impl PendingHandover<'_> {
         Ok(())
     }
 
-    /// Asks the old program, at most once.
+    /// Triggers the old process to send its state, at most once.
     async fn ask(&self, old: &ContainerView) -> Result<(), HandoverError> {
         if self.dir.outcome().is_some() || !self.dir.mark_asked().map_err(HandoverError::Marker)? {
             return Ok(());
@@ -208,7 +210,7 @@ impl PendingHandover<'_> {
                 match post(old.state.pid, port, &path, "{}".to_owned()).await {
                     Ok(status) if status.is_success() => Ok(()),
                     Ok(status) => Err(HandoverError::Status { path: path.clone(), status }),
-                    // It may have ended before its answer.
+                    // The process may have finished and exited before responding.
                     Err(_) if self.dir.has(Marker::Done) => Ok(()),
                     Err(cause) => Err(HandoverError::Post { path: path.clone(), cause }),
                 }
@@ -217,8 +219,8 @@ impl PendingHandover<'_> {
     }
 }
 
-/// Settles the hand-over to a container that is about to stop. If it has the state, the older ones stop too: the managers
-/// would take them for tasks that serve.
+/// Finalizes the handover to a container that is about to stop. If it took the state, also stops its
+/// predecessors, which the managers would otherwise consider to be serving.
 pub(crate) async fn withdraw(engine: &Engine, own: &ContainerView) {
     if dir_of(engine, own).map(|dir| dir.give_up()) != Some(Outcome::Taken) {
         return;
@@ -230,20 +232,20 @@ pub(crate) async fn withdraw(engine: &Engine, own: &ContainerView) {
             tracing::warn!(
                 container = old.id.short(),
                 error = error.full_message(),
-                "stop what has handed over"
+                "failed to stop a container that has handed over its state"
             );
         }
     }
 }
 
-/// Removes the folder of a container that is gone, unless another one has it.
+/// Removes a deleted container's slot directory unless another container uses it.
 pub(crate) async fn release(engine: &Engine, gone: &ContainerView) {
     if let Some(volume) = label(gone, LABEL_DIR) {
         remove(engine, volume).await;
     }
 }
 
-/// Removes all folders that no container has.
+/// Removes all unused slot directories.
 pub(crate) async fn sweep(engine: &Engine) {
     let filters = BTreeMap::from([("label".to_owned(), vec![LABEL_DIR.to_owned()])]);
     for volume in engine.volumes.list(&filters).unwrap_or_default() {
@@ -255,6 +257,6 @@ async fn remove(engine: &Engine, volume: &str) {
     if let Err(error) = engine.volumes.remove(volume, false).await
         && !matches!(error.kind(), ErrorKind::Conflict | ErrorKind::NotFound)
     {
-        tracing::warn!(volume, error = error.full_message(), "remove the folder of hand-overs");
+        tracing::warn!(volume, error = error.full_message(), "failed to remove a handover volume");
     }
 }

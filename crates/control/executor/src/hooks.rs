@@ -1,4 +1,4 @@
-//! Programs that run in a task's container after its start and before its end.
+//! Post-start and pre-stop hooks, which run inside a task's container.
 
 use crate::failure::Failure;
 use futures_util::StreamExt;
@@ -9,12 +9,12 @@ use gantry_model::id::ContainerId;
 use gantry_model::service::Hook;
 use std::time::Duration;
 
-/// How long that is if the container may take any time.
+/// Pre-stop timeout for containers without a finite stop timeout.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
-/// So many of the last bytes of a program's output go into the error.
+/// Number of trailing output bytes included in a hook error.
 const OUTPUT_TAIL_BYTES: usize = 500;
 
-/// How long what comes before a container's end may take.
+/// Returns the time allowed for pre-stop work.
 pub(crate) fn time_of(grace: Option<StopTimeout>) -> Duration {
     match grace {
         Some(StopTimeout::After(time)) => time,
@@ -22,7 +22,7 @@ pub(crate) fn time_of(grace: Option<StopTimeout>) -> Duration {
     }
 }
 
-/// Runs the programs one after the other. The first one that fails ends the task.
+/// Runs the post-start hooks in order. The first failure fails the task.
 pub(crate) async fn after_start(
     engine: &Engine,
     container: &ContainerId,
@@ -34,8 +34,7 @@ pub(crate) async fn after_start(
     Ok(())
 }
 
-/// Runs the programs one after the other. Neither a failure nor a program without an end keeps the container from
-/// stopping.
+/// Runs the pre-stop hooks in order. Failures and timeouts are logged and do not prevent the stop.
 pub(crate) async fn before_stop(
     engine: &Engine,
     container: &ContainerId,
@@ -46,12 +45,12 @@ pub(crate) async fn before_stop(
     let all = async {
         for hook in hooks {
             if let Err(error) = run(engine, container, hook).await {
-                tracing::warn!(%container, error = error.to_string(), "a program before the end of a task");
+                tracing::warn!(%container, error = error.to_string(), "pre-stop hook failed");
             }
         }
     };
     if tokio::time::timeout(grace, all).await.is_err() {
-        tracing::warn!(%container, "the programs before the end of a task took longer than its grace period");
+        tracing::warn!(%container, "pre-stop hooks exceeded the task's grace period");
     }
 }
 

@@ -1,4 +1,4 @@
-//! The front door of this node: what the managers say about it becomes what the router has to know.
+//! Converts the HTTP ingress configuration from the managers into the local reverse proxy's desired state.
 
 use gantry_cluster::HttpIngressUpdate;
 use gantry_model::http_ingress::{CHALLENGE_HOST_LABEL, CHALLENGE_LABEL};
@@ -7,7 +7,7 @@ use gantry_model::secret::{Config, DataSpec};
 use gantry_router::http_ingress::DesiredRouterState;
 use gantry_router::protocol::{Challenge, NodeConfig};
 
-/// Takes over what concerns services.
+/// Updates the services, certificates and ACME challenges.
 pub fn learn(wanted: &mut DesiredRouterState, door: HttpIngressUpdate) {
     let text = |data: &DataSpec| String::from_utf8(data.content()?).ok();
     let challenge = |config: &Config| {
@@ -21,11 +21,11 @@ pub fn learn(wanted: &mut DesiredRouterState, door: HttpIngressUpdate) {
     wanted.challenges = door.challenges.iter().filter_map(|config| challenge(config)).collect();
 }
 
-/// Takes over where this node is. Routers reach each other over the routing mesh.
+/// Updates the routing mesh addresses through which the nodes' reverse proxies reach each other.
 pub fn set_location(wanted: &mut DesiredRouterState, overlay: &OverlayState) {
     let nodes = overlay.ingress.iter().flat_map(|ingress| &ingress.nodes);
     let (own, others): (Vec<_>, Vec<_>) = nodes.partition(|node| node.id == overlay.node_id);
-    // A node that is a cluster of its own has no mesh.
+    // There is no routing mesh in single-node mode.
     wanted.relay = own.first().filter(|own| !own.address.is_loopback()).map(|own| own.gateway(MESH_POOL));
     wanted.place = NodeConfig {
         node: overlay.node_id.clone(),

@@ -1,10 +1,33 @@
-//! Runs the cluster's tasks on this node: the `Executor` that `gantry_cluster` defines, over engine, images
-//! and networks.
+//! Runs cluster tasks on the local node. [`NodeExecutor`] implements `gantry_cluster`'s `Executor` on top of
+//! the engine, the image store and the network stack.
 //!
-//! `container` and `files` are pure: they turn a task into a request to the engine. `controller` drives the
-//! container of one task, and finds it by its label after a restart. `hooks` runs programs in it at its start and
-//! end. `describe` makes the node's description. `resident` calls the warm containers of jobs, and `run_logs` keeps the
-//! output of their runs. `handover` brings the state of a program to its successor. `volume_moves` sends and receives volumes.
+//! # Modules
+//!
+//! - `container` converts a task into a container create request, without I/O.
+//! - `controller` manages one task's container, and `hooks` runs its post-start and pre-stop hooks.
+//! - [`pull`] obtains images, and [`attachments`] connects standalone containers to cluster networks.
+//! - `describe` and [`generic_resources`] build the node description.
+//! - `resident_job` calls the warm containers of jobs, and `run_logs` retains the output of runs.
+//! - `functions` starts a container for each invocation of a function.
+//! - `handover` transfers process state to a successor, and `volume_moves` transfers volumes.
+//! - [`faults`] runs fault injectors.
+//!
+//! # Invariants
+//!
+//! Task operations are idempotent. Containers are identified by their [`LABEL_TASK_ID`] label, so a restarted
+//! daemon adopts them instead of creating new ones.
+//!
+//! # Examples
+//!
+//! A task's generic resources are exposed as environment variables, as in Docker:
+//!
+//! ```
+//! use gantry_executor::generic_resources::environment;
+//! use gantry_model::service::GenericResource;
+//!
+//! let assigned = [GenericResource::named("gpu", "GPU-45cbf7b3")];
+//! assert_eq!(environment(&assigned), ["DOCKER_RESOURCE_GPU=GPU-45cbf7b3"]);
+//! ```
 
 pub mod attachments;
 pub mod certificates;
@@ -67,7 +90,12 @@ pub use one_off::OneOffData;
 pub use preflight::Candidate;
 pub use run_logs::RunLogs;
 
-/// The request for a container that is like those of a service, but belongs to no task.
+/// Builds the create request for a one-off container that uses a service's spec but belongs to no task.
+///
+/// # Errors
+///
+/// Fails if the service spec cannot be converted to a container, or if a container whose namespaces it shares
+/// is not running on this node.
 pub fn single(
     engine: &Engine,
     service: ServiceSpec,
@@ -80,11 +108,11 @@ pub fn single(
     one_off::request(service, asked, data, hostname, socket, company).map_err(TaskError::from)
 }
 
-/// Gets the image of a container and those that it mounts, as for a task.
+/// Pulls a container's image and its mounted images in the same way as for a task.
 ///
 /// # Errors
 ///
-/// Fails if neither a registry nor a manager provides one of them.
+/// Fails if an image is available from neither a registry nor a manager.
 pub async fn ensure_images(
     puller: Arc<Puller>,
     source: ImageSource,
@@ -99,7 +127,7 @@ pub async fn ensure_images(
     Ok(())
 }
 
-/// The executor of this node.
+/// The [`Executor`] that runs tasks on the local engine.
 pub struct NodeExecutor {
     engine: Engine,
     networks: Arc<Networks>,
@@ -107,15 +135,15 @@ pub struct NodeExecutor {
     puller: Arc<Puller>,
     description: Description,
     run_logs: RunLogs,
-    /// Takes clients that come through the cluster.
+    /// Channel for API connections tunneled through a manager.
     clients: mpsc::Sender<UnixStream>,
-    /// Cluster networks that this node makes itself.
+    /// Cluster networks that this node creates locally.
     own_networks: Arc<RwLock<Vec<Network>>>,
     volume_moves: VolumeMoves,
 }
 
 impl NodeExecutor {
-    /// An executor over the parts of this node.
+    /// Creates an executor from the node's components.
     pub fn new(
         engine: Engine,
         networks: Arc<Networks>,
@@ -139,15 +167,15 @@ impl NodeExecutor {
     }
 }
 
-/// The cluster networks that this node makes itself.
+/// Cluster networks that this node creates locally.
 struct OwnNetworks {
     networks: Arc<Networks>,
     known: Arc<RwLock<Vec<Network>>>,
 }
 
 impl OwnNetworks {
-    /// Makes a task's networks that could not be made when they were announced. Their template may exist by
-    /// now.
+    /// Creates any of the task's networks that failed to be created earlier. Their config network may exist
+    /// by now.
     async fn ensure(&self, task: &Task) -> Result<(), TaskError> {
         let joins = |network: &&Network| task.networks_attachments.iter().any(|a| a.network_id == network.id);
         let needed: Vec<Network> = {
@@ -177,7 +205,8 @@ fn find(engine: &Engine, task: &TaskId) -> Option<ContainerView> {
 #[async_trait]
 impl Executor for NodeExecutor {
     async fn describe(&self) -> NodeDescription {
-        // A plug-in that hangs must not keep the node from its managers. They hear of a new one the next time.
+        // Discover in the background so that a hung plugin cannot block the session. New plugins appear in
+        // the next description.
         let plugins = self.engine.config().plugins.clone();
         gantry_task::spawn(async move { plugins.discover().await });
         self.description.node(&self.engine, self.engine.device_names())
@@ -196,9 +225,9 @@ impl Executor for NodeExecutor {
         let (networks, http_ingress) = (Arc::clone(&self.networks), Arc::clone(&self.http_ingress));
         let follow = move || {
             let applied = networks.follow_overlay();
-            // A router that doesn't answer is started again, and must not hold up the rest.
+            // An unresponsive reverse proxy is restarted and must not fail the network update.
             if let Err(error) = http_ingress.follow() {
-                tracing::warn!(error = chain(&error), "the router does not follow");
+                tracing::warn!(error = chain(&error), "failed to update the reverse proxy configuration");
             }
             applied
         };
@@ -210,20 +239,20 @@ impl Executor for NodeExecutor {
         let (networks, wanted) = (Arc::clone(&self.networks), wanted.to_vec());
         let made = gantry_task::spawn_blocking(move || {
             networks.retain_adopted(&wanted);
-            // A plug-in that hangs must not hold up the agent, so its network is made for its first task.
+            // Defer plugin networks until their first task, so that a hung plugin cannot block the agent.
             for network in wanted.iter().filter(|network| !gantry_network::needs_plugin(&network.spec)) {
-                // A task that needs this network tries again, and gets the error.
+                // A task that needs this network retries and reports the error.
                 if let Err(error) = networks.adopt(network) {
                     tracing::warn!(
                         network = network.spec.name,
                         error = chain(&error),
-                        "make a network of the swarm"
+                        "failed to create a swarm network"
                     );
                 }
             }
         });
         if let Err(error) = made.await {
-            tracing::error!(%error, "make the networks of the swarm that this node has by itself");
+            tracing::error!(%error, "failed to create this node's local swarm networks");
         }
     }
 
@@ -249,7 +278,7 @@ impl Executor for NodeExecutor {
     }
 
     async fn serve_api(&self, client: UnixStream) {
-        // A daemon that stops takes no clients any more. This one sees that its connection ends.
+        // Sending fails during daemon shutdown, which closes the client's connection.
         drop(self.clients.send(client).await);
     }
 
@@ -276,7 +305,7 @@ impl Executor for NodeExecutor {
         };
         let stays: HashSet<String> =
             all.iter().filter(|view| !is_past(view)).map(|view| view.id.to_string()).collect();
-        // The container of a function's call ends with its host.
+        // A function invocation's container is removed with its host container.
         let is_alone = |view: &ContainerView| {
             label(view, functions::LABEL_HOST).is_some_and(|host| !stays.contains(&host))
         };
@@ -287,7 +316,7 @@ impl Executor for NodeExecutor {
                 tracing::warn!(
                     container = view.id.short(),
                     error = error.full_message(),
-                    "the container of a past task stays"
+                    "failed to remove an orphaned task container"
                 );
             }
         }
@@ -296,7 +325,8 @@ impl Executor for NodeExecutor {
 
     async fn logs(&self, task: &Task, options: &LogOptions) -> Result<LogStream, TaskError> {
         let logs = container_logs(&self.engine, task, options).await;
-        // A removal that began before the files were opened makes the log look empty. The copy is complete by then.
+        // If removal started before the files were opened, the log appears empty. The saved copy is complete
+        // by then.
         let is_present = || {
             find(&self.engine, &task.id).is_some_and(|view| view.state.status != ContainerStatus::Removing)
         };
@@ -359,7 +389,7 @@ impl Executor for NodeExecutor {
     }
 }
 
-/// The output of the container of a task.
+/// Streams the logs of a task's container.
 async fn container_logs(engine: &Engine, task: &Task, options: &LogOptions) -> Result<LogStream, TaskError> {
     let Some(view) = find(engine, &task.id) else {
         return Err(Failure::NoLog(task.id.clone()).into());

@@ -1,4 +1,5 @@
-//! A container that is like those of a service, but belongs to no task: for a shell, a migration or a test.
+//! One-off containers, which use a service's spec but belong to no task. Used for shells, migrations and
+//! tests.
 
 use crate::container::{self, SpecError};
 use gantry_cluster::executor::TaskContext;
@@ -11,10 +12,11 @@ use gantry_planner::{State, find};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// The labels that only containers of tasks have.
+/// Prefix of the labels reserved for task containers.
 const LABELS_TASK: &str = "com.docker.swarm.";
 
-/// The secrets and configs of a container. Only managers have them, and the container may run on a worker.
+/// Secrets and configs for a one-off container. They are resolved on a manager because the container may run
+/// on a worker.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct OneOffData {
@@ -23,8 +25,8 @@ pub struct OneOffData {
 }
 
 impl OneOffData {
-    /// Looks up what a service refers to, and writes the ids into it. The request for the container reports what is
-    /// missing.
+    /// Resolves the service's secret and config references and fills in their IDs. Missing ones are reported
+    /// later, when the container request is built.
     pub fn resolve(state: &State, service: &mut ServiceSpec) -> Self {
         let mut data = Self::default();
         let Some(container) = &mut service.task_template.container_spec else { return data };
@@ -44,7 +46,7 @@ impl OneOffData {
     }
 }
 
-/// The request for the container. What `asked` says goes before the service's specification. The service need not exist.
+/// Builds the create request. Settings in `asked` override the service spec, and the service need not exist.
 pub fn request(
     service: ServiceSpec,
     asked: CreateRequest,
@@ -56,7 +58,7 @@ pub fn request(
     let mut template = service.task_template;
     template.singleton = false;
     if let Some(container) = &mut template.container_spec {
-        // That of a service's container.
+        // The name is reserved for the service's own container.
         container.container_name.clear();
     }
     let networks = template.networks.iter().map(|network| NetworkAttachment {
@@ -90,7 +92,7 @@ fn merged(mut like: CreateRequest, asked: CreateRequest) -> CreateRequest {
     program.labels.extend(labels);
     program.exposed_ports.extend(exposed_ports);
     if entrypoint.is_some() {
-        // The service's arguments belong to its own program.
+        // The service's arguments only apply to its own entrypoint.
         (program.entrypoint, program.cmd) = (entrypoint, None);
     }
     program.cmd = cmd.or(program.cmd.take());
@@ -103,7 +105,7 @@ fn merged(mut like: CreateRequest, asked: CreateRequest) -> CreateRequest {
     if !working_dir.is_empty() {
         program.working_dir = working_dir;
     }
-    // Nobody waits for its health.
+    // Nothing depends on a one-off container's health.
     program.health = None;
     spec.mounts.retain(|old| !wanted.mounts.iter().any(|new| new.destination == old.destination));
     spec.mounts.extend(wanted.mounts);

@@ -1,4 +1,4 @@
-//! A task that a service might have, to learn whether a node could run it.
+//! Preflight checks of whether this node could run a service's tasks.
 
 use crate::container::{self, COMPANION, LABEL_TASK_ID, SpecError};
 use crate::failure::Failure;
@@ -16,21 +16,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
 
-/// A service, and what it needs of a node besides. Body of `POST /gantry/tasks/check`.
+/// A service to check and its additional node requirements. Body of `POST /gantry/tasks/check`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Candidate {
-    /// The service.
+    /// The service spec to check.
     #[serde(flatten)]
     pub service: ServiceSpec,
-    /// The containers that it shares something with, and that no service makes.
+    /// Standalone containers that the service shares resources with.
     pub containers: Vec<String>,
-    /// The parent links of its networks.
+    /// Parent interfaces required by the service's networks.
     pub parent_links: Vec<String>,
 }
 
 impl Candidate {
-    /// Why this node could run none of its tasks, whatever the image holds.
+    /// Returns why this node cannot run the service's tasks, or `None` if all checks pass. The image is not
+    /// inspected.
     pub async fn rejection_reason(self, engine: &Engine, networks: &Networks) -> Option<String> {
         self.check(engine, networks).await.err().map(|error| error.to_string())
     }
@@ -47,7 +48,7 @@ impl Candidate {
     }
 }
 
-/// Refuses a container that is missing, or that does not run although its namespaces are asked for.
+/// Checks that a referenced container exists and that any namespaces requested from it can be joined.
 fn check_shared(engine: &Engine, spec: &Spec, name: &str) -> Result<(), TaskError> {
     let refuse = |reason| Err(Failure::Shared { name: name.to_owned(), reason }.into());
     let Ok(other) = engine.containers.get(name) else {
@@ -58,15 +59,16 @@ fn check_shared(engine: &Engine, spec: &Spec, name: &str) -> Result<(), TaskErro
         || matches!(&spec.network, NetworkMode::Container(one) if one == name)
         || matches!(&spec.pid, PidMode::Container(one) if one == name);
     match () {
-        () if is_joined && other.state.status == ContainerStatus::Exited => refuse("does not run"),
+        () if is_joined && other.state.status == ContainerStatus::Exited => refuse("is not running"),
         () if shares_ipc && other.spec.ipc == Some(IpcMode::Private) => {
-            refuse("was not made with ipc: shareable")
+            refuse("was not created with ipc: shareable")
         }
         () => Ok(()),
     }
 }
 
-/// A task of the same application may be about to give the name up.
+/// Checks that the container name is free or held by a task of the same application, which may be about to
+/// release it.
 fn check_name(engine: &Engine, request: &CreateRequest) -> Result<(), TaskError> {
     let name = request.name.as_deref().unwrap_or_default();
     let holder = engine.containers.get(name).ok().filter(|view| view.name == name);
@@ -80,7 +82,8 @@ fn check_name(engine: &Engine, request: &CreateRequest) -> Result<(), TaskError>
     }
 }
 
-/// Refuses a port of this node that a program or a plain container has. The managers know about those of tasks.
+/// Checks that no host process or standalone container uses a published port. The managers track ports used
+/// by tasks.
 fn check_ports(engine: &Engine, networks: &Networks, spec: &Spec) -> Result<(), TaskError> {
     if spec.published.is_empty() {
         return Ok(());
@@ -98,7 +101,7 @@ fn check_ports(engine: &Engine, networks: &Networks, spec: &Spec) -> Result<(), 
         .map_err(TaskError::from)
 }
 
-/// The ports of the host that a container asks for by their numbers.
+/// Returns the host ports that the spec requests by exact number.
 fn fixed_ports(spec: &Spec) -> impl Iterator<Item = (Transport, u16, Option<IpAddr>)> {
     spec.published.iter().flat_map(|(port, places)| {
         let fixed = places.iter().filter(|place| place.ports.0 != 0 && place.ports.0 == place.ports.1);
@@ -106,7 +109,7 @@ fn fixed_ports(spec: &Spec) -> impl Iterator<Item = (Transport, u16, Option<IpAd
     })
 }
 
-/// The request for its container. Its secrets and configs are empty.
+/// Builds a task's create request with empty secrets and configs.
 fn request(service: ServiceSpec, socket: Option<&Path>) -> Result<CreateRequest, SpecError> {
     let host_ports = service.ports().iter().filter(|port| port.publish_mode == PublishMode::Host);
     let host_ports = host_ports.cloned().collect();

@@ -1,5 +1,4 @@
-//! Pulls for tasks: which registry is asked, with which credentials, and when an existing image is good
-//! enough.
+//! Image pulls for tasks: pull policy, registry credentials and fallback to local images.
 
 use bytes::Bytes;
 use gantry_api::auth::AuthConfig;
@@ -19,32 +18,32 @@ use std::time::Duration;
 use tokio::sync::mpsc::Receiver;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
-/// How long a registry may take to answer if a usable image exists.
+/// Pull timeout when a usable local image exists.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a node does not get an image.
+/// An error in obtaining an image.
 #[derive(Debug, thiserror::Error)]
 pub enum PullError {
-    /// The name is invalid.
+    /// The image reference is invalid.
     #[error(transparent)]
     Reference(#[from] InvalidReference),
-    /// The policy is [`PullPolicy::Never`].
-    #[error("this node does not have image {0}, and the service does not let it pull")]
+    /// The image is missing and the policy is [`PullPolicy::Never`].
+    #[error("image {0} is not present on this node, and the service's pull policy is never")]
     Forbidden(String),
-    /// The registry or the store has failed.
+    /// A registry request or an image store operation failed.
     #[error(transparent)]
     Images(Box<gantry_images::Error>),
-    /// The registry is slow, and there is an image that will do.
-    #[error("the registry did not answer within {} s", REGISTRY_TIMEOUT.as_secs())]
+    /// Refreshing an existing local image timed out.
+    #[error("the registry did not respond within {} s", REGISTRY_TIMEOUT.as_secs())]
     Slow,
-    /// No manager gives it.
+    /// No manager could provide the image.
     #[error(transparent)]
     Manager(#[from] gantry_cluster::Error),
-    /// A manager's archive does not have it.
-    #[error("the node has sent another image")]
+    /// The archive from the manager did not contain the requested image.
+    #[error("the manager sent a different image")]
     OtherImage,
-    /// The daemon is ending.
-    #[error("load the image")]
+    /// Loading was interrupted by daemon shutdown.
+    #[error("failed to load the image")]
     Interrupted(#[from] tokio::task::JoinError),
 }
 
@@ -58,28 +57,34 @@ impl From<gantry_images::Error> for PullError {
 pub struct Puller {
     images: Arc<Store>,
     registries: Arc<Registries>,
-    /// Held while an image comes from another node, so that several tasks do not fetch the same one.
+    /// Serializes fetches from other nodes, so that concurrent tasks do not download the same image.
     fetching: tokio::sync::Mutex<()>,
 }
 
 impl Puller {
-    /// Pulls into the store of this node.
+    /// Creates a puller that stores images in `images`.
     pub fn new(images: Arc<Store>, registries: Registries) -> Self {
         Self { images, registries: Arc::new(registries), fetching: tokio::sync::Mutex::default() }
     }
 
-    /// The configured ways to registries.
+    /// Returns the registry configuration.
     pub fn registries(&self) -> &Arc<Registries> {
         &self.registries
     }
 
-    /// An image that is here. It counts as used, so that it is not collected before its container exists.
+    /// Looks up a local image and marks it as used, so that it is not garbage collected before its container
+    /// exists.
     fn in_use(&self, name: &str) -> Option<Image> {
         self.images.record_image_use(&self.images.resolve(name).ok()?, Timestamp::now());
         self.images.get(name).ok()
     }
 
-    /// Ensures that an image exists here that no registry has. `fetch` gets it as an archive from another node.
+    /// Ensures that an image not in any registry is available locally, calling `fetch` for an archive from
+    /// another node if needed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the archive cannot be fetched or loaded, or does not contain image `id`.
     pub async fn ensure_local<F>(
         &self,
         id: &str,
@@ -102,7 +107,7 @@ impl Puller {
         if self.images.get(id).is_ok() {
             return Ok(());
         }
-        // The archive will lack the layers that are here now.
+        // The archive omits layers that exist locally, so keep them from being evicted.
         let _shelter = self.images.block_eviction();
         let known = self.images.known_chains().iter().map(ToString::to_string).collect();
         let archive = fetch(known).await?;
@@ -112,8 +117,12 @@ impl Puller {
         self.images.get(id).map(drop).map_err(|_| PullError::OtherImage)
     }
 
-    /// An image of this node as an archive, in which it has this name. The reader has the layers with the known chain ids.
-    /// Blocks.
+    /// Exports a local image as an archive tagged `name`, omitting layers whose chain IDs are in `known`.
+    /// Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image does not exist or cannot be read from the store.
     pub fn export(
         &self,
         id: &str,
@@ -126,8 +135,13 @@ impl Puller {
         self.images.save_as(&[found], &name.into_iter().collect::<Vec<_>>(), known).map_err(PullError::from)
     }
 
-    /// Ensures that the image of a task exists here. With [`PullPolicy::Always`] it has the newest content of
-    /// its tag if the registry answers.
+    /// Ensures that a task's image is available locally. [`PullPolicy::Always`] also refreshes the tag,
+    /// falling back to the local image if the pull fails.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is no local image and the reference is invalid, the policy forbids pulling, or the pull
+    /// fails.
     pub async fn ensure(
         &self,
         image: &str,
@@ -136,7 +150,7 @@ impl Puller {
     ) -> Result<(), PullError> {
         let reference = match Reference::parse(image) {
             Ok(reference) => reference.with_default_tag(),
-            // This is an image id. It cannot be pulled.
+            // An image ID is not a valid reference and cannot be pulled.
             Err(error) => return self.in_use(image).map(drop).ok_or_else(|| error.into()),
         };
         let here = self.in_use(image);
@@ -146,8 +160,7 @@ impl Puller {
             _ => {}
         }
         if let Some(found) = &here {
-            // A digest never changes. And an image that did not come from a registry under this name cannot
-            // be updated from one.
+            // Digests are immutable, and an image that was not pulled under this name cannot be refreshed.
             let origin = format!("{}@", reference.familiar_name());
             let from_registry = found.repo_digests.iter().any(|digest| digest.starts_with(&origin));
             if reference.digest().is_some() || !from_registry {
@@ -164,17 +177,17 @@ impl Puller {
         }
         if let Err(error) = tokio::time::timeout(REGISTRY_TIMEOUT, pull).await.unwrap_or(Err(PullError::Slow))
         {
-            tracing::warn!(image, reason = chain(&error), "pull failed; the image that is here is used");
+            tracing::warn!(image, reason = chain(&error), "pull failed; using the local image");
         }
         Ok(())
     }
 }
 
-/// Whether credentials belong to the registry of an image. If a service's image moves to another registry,
-/// the service keeps its credentials until the client sends others. The new registry must not see them.
+/// Returns whether `auth` is for the image's registry. A service keeps its old credentials when its image
+/// moves to another registry, and they must not leak to the new one.
 fn is_for(auth: &AuthConfig, reference: &Reference) -> bool {
     match registry_at(&auth.serveraddress) {
-        // Clients other than docker's leave the address out.
+        // Clients other than the Docker CLI omit the address.
         "" => true,
         host => host.eq_ignore_ascii_case(reference.domain()),
     }

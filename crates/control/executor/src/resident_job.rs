@@ -1,7 +1,8 @@
-//! Drives a task that tells the warm container of a resident job, its host, to run.
+//! Controller for a task that triggers a run in a resident job's warm container, the *host*.
 //!
-//! What the host writes meanwhile is the log of the attempt. If nobody waits for the answer any more, the host is stopped, and
-//! its service replaces it. Otherwise it would work on beside the next call, which would get this one's answer.
+//! The host's output during the call becomes the attempt's log. If a call is abandoned, the host is stopped
+//! and replaced by its service. Otherwise the work would overlap with the next call, which would receive the
+//! wrong result.
 
 use crate::failure::Failure;
 use crate::find;
@@ -28,33 +29,33 @@ use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
 
-/// A line of standard output that ends with this and a number ends the call.
+/// Marker that completes a call when it ends a stdout line, followed by the exit code.
 const EXIT_MARKER: &str = "gantry:exit ";
-/// The streams of a program overtake each other. So output still counts after the answer, until there is none for the first of
-/// these times, or it was written later than the second.
+/// Idle timeout and overall cutoff for collecting output after the result, needed because stdout and stderr
+/// can arrive out of order.
 const OUTPUT_DRAIN_TIMEOUTS: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
-/// The log cuts long lines into pieces. So many bytes of one may belong to the mark at the end of the next.
+/// Bytes carried over between chunks of a long line, because the exit marker may span two chunks.
 const MARKER_OVERLAP_BYTES: usize = 40;
-/// How long a host that has just started may take until it listens, and how often that is tried.
+/// How long to retry connecting to a host that has just started.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// So many bytes of a call's output are kept. The host's own log has all of it.
+/// Maximum bytes of output kept per call. The host's own log has the full output.
 const MAX_LOG_SIZE: usize = 16 << 20;
 
-/// How far a call is.
+/// Progress of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// The host is not working for it: not yet, or no more.
+    /// The call has not started or has completed.
     Idle,
-    /// The host was told, and has not answered.
+    /// The call was sent and is awaiting its result.
     Open,
-    /// An earlier daemon has told the host.
+    /// The call was sent by a previous daemon.
     Inherited,
-    /// The call has failed, but not because of the program.
+    /// The call failed for a reason outside the job's process.
     Interrupted,
 }
 
-/// One call.
+/// Controller for one call to a resident job.
 pub(crate) struct CallController {
     engine: Engine,
     logs: RunLogs,
@@ -84,7 +85,7 @@ impl CallController {
         let options =
             LogOptions { stdout: true, stderr: true, follow: true, tail: Some(0), ..LogOptions::default() };
         let lines = self.engine.processes.logs(host.id.as_str(), options).await.map_err(io::Error::other)?;
-        // The file also tells the next daemon that the call was made.
+        // The log file also shows a restarted daemon that the call was made.
         let mut output = Output {
             lines,
             writer: self.logs.create(&self.logs.path(&self.task)).await?,
@@ -119,7 +120,7 @@ impl CallController {
         let options = AttachOptions { stdin: true, stream: true, ..AttachOptions::default() };
         let mut attached =
             self.engine.processes.attach(host.id.as_str(), options).await.map_err(io::Error::other)?;
-        let input = attached.input.as_mut().ok_or_else(|| io::Error::other("it has no standard input"))?;
+        let input = attached.input.as_mut().ok_or_else(|| io::Error::other("stdin is not open"))?;
         input.write_all(message.as_bytes()).await?;
         let mut carried = Bytes::new();
         while let Some(mut line) = output.next().await {
@@ -140,17 +141,17 @@ impl CallController {
             }
         }
         output.keep(LogLine { stream: StdStream::Stdout, time: Timestamp::now(), bytes: carried }).await;
-        Err(io::Error::other(format!("it has ended without a line such as \"{EXIT_MARKER}0\"")))
+        Err(io::Error::other(format!("it exited without printing a line such as \"{EXIT_MARKER}0\"")))
     }
 }
 
-/// Where the mark of the end stands in a line, and its exit code.
+/// Returns the offset of the exit marker in `line` and its exit code.
 fn end_of(line: &[u8]) -> Option<(usize, i64)> {
     let place = line.windows(EXIT_MARKER.len()).rposition(|bytes| bytes == EXIT_MARKER.as_bytes())?;
     Some((place, str::from_utf8(&line[place + EXIT_MARKER.len()..]).ok()?.trim().parse().ok()?))
 }
 
-/// The host's output on its way into the log of the attempt.
+/// Copies the host's output to the attempt's log.
 struct Output {
     lines: ResultStream<LogLine>,
     writer: Writer,
@@ -158,14 +159,14 @@ struct Output {
 }
 
 impl Output {
-    /// A log that can't be written does not fail the work.
+    /// Appends a line to the log. Write errors do not fail the call.
     async fn keep(&mut self, mut line: LogLine) {
         if self.capacity == 0 || line.bytes.is_empty() {
             return;
         }
         self.capacity = self.capacity.saturating_sub(line.bytes.len());
         if self.capacity == 0 {
-            line.bytes = Bytes::from_static(b"gantry: the rest is only in the log of the service\n");
+            line.bytes = Bytes::from_static(b"gantry: output truncated; see the service log for the rest\n");
         }
         let written = self.writer.write(&line).await;
         self.record(written);
@@ -180,12 +181,12 @@ impl Output {
         if let Err(error) = result
             && self.capacity > 0
         {
-            tracing::warn!(%error, "keep the log of a run");
+            tracing::warn!(%error, "failed to write a run log");
             self.capacity = 0;
         }
     }
 
-    /// The next line. Readers get the earlier ones while it is waited for.
+    /// Returns the next line, flushing the log first if it has to wait.
     async fn next(&mut self) -> Option<LogLine> {
         if let Some(line) = self.lines.next().now_or_never() {
             return line?.ok();
@@ -215,7 +216,7 @@ impl Output {
     }
 }
 
-/// Sends a request inside the network of a process, and waits for the end of the answer.
+/// Sends a POST request to localhost in the network namespace of `pid` and waits for the full response.
 pub(crate) async fn post(pid: i32, port: u16, path: &str, message: String) -> io::Result<StatusCode> {
     let stream = connect(pid, port).await?;
     let request = Request::post(path)
@@ -234,7 +235,9 @@ async fn connect(pid: i32, port: u16) -> io::Result<TcpStream> {
         let socket = gantry_task::spawn_blocking(inside).await?.map_err(io::Error::other)??;
         match socket.connect((Ipv4Addr::LOCALHOST, port).into()).await {
             Err(_) if begun.elapsed() < LISTEN_TIMEOUT => tokio::time::sleep(RETRY_INTERVAL).await,
-            Err(error) => return Err(io::Error::other(format!("connect to 127.0.0.1:{port}: {error}"))),
+            Err(error) => {
+                return Err(io::Error::other(format!("failed to connect to 127.0.0.1:{port}: {error}")));
+            }
             stream => return stream,
         }
     }

@@ -1,8 +1,8 @@
-//! The logs of runs. The container of an attempt is removed at its end, and its output stays here until the run leaves the
-//! history.
+//! Storage for job run logs. An attempt's container is removed when it exits, but its output is kept until
+//! the run is pruned from the history.
 //!
-//! Each attempt with output has the file `RUN.TASK`. A line in it is: nanoseconds since 1970 (16 bytes), the number of the stream
-//! (1), a length (4), and so many bytes. Numbers are little-endian.
+//! Each attempt with output has a file named `RUN.TASK`. Each record holds the Unix time in nanoseconds (16
+//! bytes), the stream number (1 byte), the data length (4 bytes) and the data. Integers are little-endian.
 
 use crate::container::{LABEL_RUN, LABEL_TASK_ID};
 use crate::failure::Failure;
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use tokio::fs::{DirBuilder, File};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, BufWriter};
 
-/// The folder of the logs.
+/// The directory containing job run logs.
 #[derive(Debug, Clone)]
 pub struct RunLogs(PathBuf);
 
@@ -27,12 +27,12 @@ pub struct RunLogs(PathBuf);
 pub(crate) struct Writer(BufWriter<File>);
 
 impl RunLogs {
-    /// The logs below the daemon's data folder. The folder's name has the number of the format.
+    /// Creates a handle to the logs under `data_root`. The directory name includes the format version.
     pub fn new(data_root: &Path) -> Self {
         Self(data_root.join("run-logs.1"))
     }
 
-    /// The file of a task.
+    /// Returns the path of a task's log file.
     pub(crate) fn path(&self, task: &Task) -> PathBuf {
         self.0.join(format!("{}.{}", task.run_id().unwrap_or_default(), task.id))
     }
@@ -42,24 +42,24 @@ impl RunLogs {
         Ok(Writer(BufWriter::new(File::create(path).await?)))
     }
 
-    /// Keeps the output of a container that is about to be removed, if it has worked for a run. A full disk must not keep the
-    /// container, too.
+    /// Saves a run container's output before it is removed. Errors are only logged, so that a full disk does
+    /// not block the removal.
     pub(crate) async fn keep(&self, engine: &Engine, view: &ContainerView) {
         let label = |key| view.spec.program.labels.get(key);
-        // Anybody can give a container these labels.
+        // Validate the labels, which any user can set.
         let run = label(LABEL_RUN).and_then(|run| RunId::parse(run));
         let Some((run, task)) = run.zip(label(LABEL_TASK_ID).filter(|task| !task.contains('/'))) else {
             return;
         };
         if let Err(error) = self.copy(engine, view, &self.0.join(format!("{run}.{task}"))).await {
-            tracing::warn!(container = view.name, error = chain(&error), "keep the log of a run");
+            tracing::warn!(container = view.name, error = chain(&error), "failed to save a run log");
         }
     }
 
     async fn copy(&self, engine: &Engine, view: &ContainerView, path: &Path) -> io::Result<()> {
         let options = gantry_engine::LogOptions { stdout: true, stderr: true, ..Default::default() };
         let mut lines = match engine.processes.logs(view.id.as_str(), options).await {
-            // Its log driver keeps nothing.
+            // The container's log driver does not support reading.
             Err(error) if error.kind() == ErrorKind::NotImplemented => return Ok(()),
             lines => lines.map_err(io::Error::other)?,
         };
@@ -71,7 +71,7 @@ impl RunLogs {
         writer.flush().await
     }
 
-    /// What is kept of a task. It is not followed.
+    /// Streams a task's saved log. Ignores `follow`.
     pub(crate) async fn read(&self, task: &Task, options: &LogOptions) -> Result<LogStream, TaskError> {
         let path = self.path(task);
         let skipped = match options.tail.and_then(|tail| usize::try_from(tail).ok()) {
@@ -81,16 +81,16 @@ impl RunLogs {
         Ok(lines(&path, options.clone()).await?.skip(skipped).boxed())
     }
 
-    /// The runs that have a log here. Blocks.
+    /// Returns the runs that have a log on this node. Performs blocking I/O.
     pub(crate) fn runs(&self) -> Vec<RunId> {
         self.files().map(|(run, _)| run).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// Removes the logs of runs. Blocks.
+    /// Removes the logs of `runs`. Performs blocking I/O.
     pub(crate) fn forget(&self, runs: &BTreeSet<RunId>) {
         for (_, path) in self.files().filter(|(run, _)| runs.contains(run)) {
             if let Err(error) = std::fs::remove_file(&path) {
-                tracing::warn!(path = %path.display(), %error, "remove the log of a past run");
+                tracing::warn!(path = %path.display(), %error, "failed to remove the log of a pruned run");
             }
         }
     }
@@ -123,7 +123,7 @@ async fn lines(path: &Path, options: LogOptions) -> Result<LogStream, TaskError>
     let all = stream::try_unfold(file, move |mut file| async move {
         match line(&mut file).await {
             Ok(line) => Ok(Some((line, file))),
-            // The last line may not be whole yet.
+            // The last record may still be incomplete.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
             Err(error) => Err(failed(error)),
         }

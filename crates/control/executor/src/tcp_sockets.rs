@@ -1,17 +1,17 @@
-//! Whether a program listens, as the kernel tells it. No connection is made, so the program notices nothing.
+//! Inspects a container's TCP sockets through `/proc`, without connecting to them.
 
 use gantry_model::load::Traffic;
 use std::collections::HashSet;
 
-/// The kernel's numbers for sockets that listen, and for those with a connection.
+/// Socket state codes in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
 const ESTABLISHED: &str = "01";
 /// Address 127.0.0.1 as the kernel prints it.
 const LOOPBACK: &str = "0100007F";
-/// The same for ::1.
+/// Address ::1 as the kernel prints it.
 const LOOPBACK_6: &str = "00000000000000000000000001000000";
 
-/// Those of these TCP ports on which somebody listens in the network of a process.
+/// Returns the TCP `ports` that have a listener in the network namespace of `pid`.
 pub fn open(pid: i32, ports: &[u16]) -> Vec<u16> {
     if ports.is_empty() {
         return Vec::new();
@@ -21,13 +21,13 @@ pub fn open(pid: i32, ports: &[u16]) -> Vec<u16> {
     ports.iter().filter(is_open).copied().collect()
 }
 
-/// The sockets in the network of a process, a line each.
+/// Reads the IPv4 and IPv6 TCP socket tables for the network namespace of `pid`.
 fn sockets(pid: i32) -> String {
     let table = |name: &str| std::fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default();
     [table("tcp"), table("tcp6")].concat()
 }
 
-/// How many connections others have open to programs in the network of a process. Those from inside don't count.
+/// Counts established inbound connections in the network namespace of `pid`, excluding loopback.
 pub fn inbound_connections(pid: i32) -> u64 {
     let sockets = sockets(pid);
     let ports: HashSet<u16> = sockets.lines().filter_map(listens_at).collect();
@@ -41,7 +41,7 @@ pub fn inbound_connections(pid: i32) -> u64 {
     sockets.lines().filter(is_guest).count() as u64
 }
 
-/// What the kernel has counted in the network of a process.
+/// Returns the TCP connection and loopback packet counters for the network namespace of `pid`.
 pub fn traffic(pid: i32) -> Traffic {
     let read = |name: &str| std::fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default();
     // Two lines: the names, and the values.
@@ -59,7 +59,7 @@ pub fn traffic(pid: i32) -> Traffic {
     Traffic { accepted: count("PassiveOpens"), made: count("ActiveOpens"), inner }
 }
 
-/// The port of a line if its socket listens: `0: 00000000:1F90 00000000:0000 0A …`.
+/// Returns the port if `line` describes a listening socket, as in `0: 00000000:1F90 00000000:0000 0A …`.
 fn listens_at(line: &str) -> Option<u16> {
     let mut words = line.split_whitespace().skip(1);
     let (local, _, state) = (words.next()?, words.next()?, words.next()?);

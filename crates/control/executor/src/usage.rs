@@ -1,4 +1,4 @@
-//! What the tasks of scaled services use on this node.
+//! Resource usage of autoscaled services' tasks on this node.
 
 use crate::container::{LABEL_SERVICE_ID, LABEL_TASK_ID};
 use crate::tcp_sockets;
@@ -8,7 +8,7 @@ use gantry_model::id::TaskId;
 use gantry_model::load::{ServiceLoad, TaskUsage};
 use std::time::Duration;
 
-/// Adds the running tasks of each service to its load.
+/// Adds the usage of each service's running tasks to its load report.
 pub async fn add(engine: &Engine, mut loads: Vec<ServiceLoad>) -> Vec<ServiceLoad> {
     for view in engine.containers.each() {
         let label = |key: &str| view.spec.program.labels.get(key).map(String::as_str);
@@ -23,7 +23,7 @@ pub async fn add(engine: &Engine, mut loads: Vec<ServiceLoad>) -> Vec<ServiceLoa
     loads
 }
 
-/// `None` if the container has ended meanwhile.
+/// Samples a container's usage, or returns `None` if it has exited.
 async fn used(engine: &Engine, view: &ContainerView, task: TaskId) -> Option<TaskUsage> {
     let stats = engine.containers.stats(view.id.as_str()).await.ok()?;
     Some(TaskUsage {

@@ -1,7 +1,8 @@
-//! Carries out this node's part in moves of volumes. `gantry_planner::volume_move` describes their phases.
+//! Runs the source and target sides of volume moves. `gantry_planner::volume_move` describes the phases.
 //!
-//! The target opens one stream for each pass over a volume. It sends a [`PassRequest`], and the source answers with
-//! `null` or the reason for a refusal. Both are JSON, preceded by their length. The engine's protocol follows.
+//! The target opens one stream per pass over a volume and sends a [`PassRequest`]. The source responds with
+//! `null` or a rejection reason. Both messages are length-prefixed JSON, and the engine's transfer protocol
+//! follows.
 
 use crate::container::LABEL_TASK_ID;
 use crate::controller::Images;
@@ -25,35 +26,39 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// The service that a source offers to its target.
+/// Name of the stream service that the source provides to the target.
 pub(crate) const STREAM_SERVICE: &str = "volume-move";
 
-/// How long the source waits for a request, for the assignment that allows it, and for the last mount to end.
+/// How long the source waits for each of: the request, the assignment that authorizes it, and the volume to
+/// be unmounted.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 const UNMOUNT_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How often a pass is tried if its stream breaks: while the services run, and while they are stopped.
+/// Maximum attempts at a pass whose stream breaks. The final pass gets fewer because the services are
+/// stopped.
 const MAX_ATTEMPTS: u32 = 30;
 const MAX_FINAL_ATTEMPTS: u32 = 5;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// After a pass as short as this, the services can stop.
+/// Pass duration below which the services are stopped for the final pass.
 const SHORT_PASS: Duration = Duration::from_millis(500);
-/// Each report of progress is an entry in the managers' log, so a long move reports less often.
+/// Shortest interval between progress reports. Each costs a replicated log entry, so long moves report less
+/// often.
 const MIN_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
 enum MoveError {
-    #[error("no current move sends volume {0} from this node to that one")]
+    #[error("no active move authorizes sending volume {0} to the requesting node")]
     NotAllowed(String),
     #[error(
-        "container {container} uses volume {volume}, and is no part of a service. Remove it first, with `gantry --node NODE rm {container}` for the node that has the volume"
+        "container {container} uses volume {volume} and is not part of a service: remove it first with \
+         `gantry --node NODE rm {container}`, where NODE is the node that has the volume"
     )]
     PlainContainer { volume: String, container: String },
-    #[error("the source refuses: {0}")]
+    #[error("the source node rejected the transfer: {0}")]
     Refused(String),
-    #[error("its daemon was restarted while the services were stopped. Run the move again")]
+    #[error("the target node's daemon restarted while the services were stopped; run the move again")]
     Restarted,
-    #[error("copy volume {volume}")]
+    #[error("failed to copy volume {volume}")]
     Copy { volume: String, source: TransferError },
     #[error(transparent)]
     Engine(#[from] gantry_engine::Error),
@@ -69,16 +74,16 @@ struct PassRequest {
 #[derive(Clone)]
 struct ActiveMove {
     assignment: MoveAssignment,
-    /// Cancelled when the move ends, or the agent stops.
+    /// Canceled when the move ends or the agent stops.
     cancel: CancellationToken,
     /// Cancels the pass that the source is sending. It sends one at a time.
     pass: Arc<Mutex<CancellationToken>>,
 }
 
-/// By their ids.
+/// Active moves by ID.
 type ActiveMoves = BTreeMap<String, ActiveMove>;
 
-/// The moves of volumes from and to this node. Cloning is cheap.
+/// Volume moves to and from this node. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct VolumeMoves {
     engine: Engine,
@@ -91,7 +96,8 @@ impl VolumeMoves {
         Self { engine, puller, active: watch::Sender::default() }
     }
 
-    /// Creates, renames and removes the directories and fences that the moves need. Copies run in the background.
+    /// Creates, renames and removes the directories and fences that the moves need. Copies run in the
+    /// background.
     pub async fn follow(&self, moves: &[MoveAssignment], client: &MoveClient) -> Result<(), TaskError> {
         let before = self.active.borrow().clone();
         for (id, old) in &before {
@@ -118,7 +124,7 @@ impl VolumeMoves {
             outcome = outcome.and(step);
             active.insert(assignment.id.clone(), current);
         }
-        // The fences are in place before a final pass is allowed.
+        // Publish last, so that fences are in place before a final pass is authorized.
         self.active.send_replace(active);
         Ok(outcome?)
     }
@@ -173,7 +179,7 @@ impl VolumeMoves {
     pub async fn serve(self, stream: NodeStream) {
         let peer = stream.peer().clone();
         if let Err(error) = self.send(stream, &peer).await {
-            tracing::warn!(%peer, %error, "send a volume to another node");
+            tracing::warn!(%peer, %error, "failed to send a volume to another node");
         }
     }
 
@@ -187,7 +193,7 @@ impl VolumeMoves {
         Ok(gantry_task::spawn_blocking(move || export.send(stream)).await??)
     }
 
-    /// Opens a volume for a node, if the assignment names that node as the target of its move.
+    /// Opens a volume for export if `peer` is the assigned target of its move.
     async fn open(
         &self,
         peer: &NodeId,
@@ -204,7 +210,7 @@ impl VolumeMoves {
         if let Some(container) = self.plain_container(&volume.name) {
             return Err(MoveError::PlainContainer { volume: volume.name, container });
         }
-        // The containers of a function's calls end a moment after their task.
+        // Function invocation containers exit shortly after their task.
         let begun = Instant::now();
         while request.is_final
             && self.engine.volumes.is_mounted(&volume.name)
@@ -219,7 +225,7 @@ impl VolumeMoves {
         Ok((export, cancel))
     }
 
-    /// Returns the name of a container that refers to a volume, and would not follow it to another node.
+    /// Returns the name of a standalone container that mounts `volume` and would not move with it.
     fn plain_container(&self, volume: &str) -> Option<String> {
         let is_plain_user = |view: &ContainerView| {
             let labels = &view.spec.program.labels;
@@ -248,20 +254,20 @@ fn find_allowed(
         .then(|| (current.clone(), volume.clone()))
 }
 
-/// Repeats a report until the leader has it.
+/// Retries a report until the leader acknowledges it.
 async fn deliver(client: MoveClient, id: String, event: MoveEvent) {
     let report = MoveReport { id, event };
     while let Err(error) = client.report(&report).await {
-        tracing::debug!(%error, "report on the move of a volume");
+        tracing::debug!(%error, "failed to report volume move status; retrying");
         sleep(RETRY_DELAY).await;
     }
 }
 
 /// The target's task for one move, from its first pass to its last.
 struct Receiver {
-    /// As it was when the task began.
+    /// The assignment as of the start of this task.
     assignment: MoveAssignment,
-    /// One for each volume of the assignment.
+    /// One staging copy per volume in the assignment.
     copies: Vec<Arc<Mutex<Staging>>>,
     progress: Arc<TransferProgress>,
     images: Images,
@@ -292,7 +298,8 @@ impl Receiver {
         for image in &self.assignment.images {
             self.images.ensure(image).await?;
         }
-        // Each pass copies what has changed during the one before. That helps as long as they get much shorter.
+        // Each pass copies the changes made during the previous one. Repeat while each takes at most half as
+        // long.
         let mut previous = Duration::MAX;
         loop {
             let begun = Instant::now();
@@ -321,7 +328,7 @@ impl Receiver {
                 if !is_broken || attempts.next().is_none() {
                     return Err(error.into());
                 }
-                tracing::info!(error = chain(&error), "a move continues on a new stream");
+                tracing::info!(error = chain(&error), "volume transfer interrupted; reconnecting");
                 sleep(RETRY_DELAY).await;
             }
         }
@@ -351,7 +358,7 @@ impl Receiver {
         received.map_err(|_| gantry_engine::Error::Cancelled("receiving a volume"))?.map_err(failed)
     }
 
-    /// Never returns.
+    /// Periodically reports progress to the leader. Never returns.
     async fn report_progress(&self) -> Result<(), TaskError> {
         let (begun, mut reported) = (Instant::now(), (0, 0));
         loop {
@@ -381,7 +388,7 @@ async fn read_json<T: DeserializeOwned>(stream: &mut NodeStream) -> io::Result<T
     Ok(serde_json::from_slice(&json)?)
 }
 
-/// A stream for a blocking thread. Unlike with `SyncIoBridge`, a token ends the thread's wait for the peer.
+/// Blocking adapter for a stream. Unlike `SyncIoBridge`, it can be canceled while waiting for the peer.
 struct BlockingStream {
     stream: NodeStream,
     runtime: Handle,

@@ -1,4 +1,4 @@
-//! Turns the secrets and configs of a task into files of its container, with their templates filled in. Pure.
+//! Converts a task's secrets and configs into container files, expanding their templates. Performs no I/O.
 
 use super::SpecError;
 use base64::Engine as _;
@@ -9,17 +9,17 @@ use gantry_model::service::{ContainerSpec, FileTarget};
 use gantry_model::task_template::{TaskValues, TemplateError};
 use serde_json::Value;
 
-/// A secret or config that a task's specification names, with the data from the managers.
+/// A secret or config referenced by a task, with its data from the assignment.
 struct Payload<'a> {
     kind: &'static str,
     name: &'a str,
-    /// The folder for relative targets.
+    /// Base directory for relative targets.
     dir: &'static str,
     target: &'a FileTarget,
     spec: Option<&'a DataSpec>,
 }
 
-/// The files of a task.
+/// Returns the secret and config files to inject into a task's container.
 pub fn files(
     context: &TaskContext,
     spec: &ContainerSpec,
@@ -101,10 +101,10 @@ impl Payload<'_> {
     }
 }
 
-/// Why a function of a template has no value.
+/// An error from a template function.
 #[derive(Debug, thiserror::Error)]
 enum FunctionError {
-    #[error("takes one name")]
+    #[error("expected exactly one name argument")]
     Operands,
     #[error("{kind} target {target} not found")]
     NoTarget { kind: String, target: String },
@@ -114,8 +114,7 @@ enum FunctionError {
     Payload(SpecError),
 }
 
-/// The functions that a template can use: the container's environment, and the other secrets and configs by
-/// their targets.
+/// Evaluates the `env`, `secret` or `config` template function. Secrets and configs are looked up by target.
 fn function(
     all: &[Payload<'_>],
     container: &ContainerSpec,

@@ -1,4 +1,4 @@
-//! The injections of this node. The leader orders them, but nothing that ends them needs a manager.
+//! Fault injections on this node. The leader starts them, but stopping them never requires a manager.
 
 use super::FaultAgent;
 use super::injector::{self, Handle};
@@ -19,31 +19,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// All injections of this node.
+/// Registry of this node's fault injections.
 #[derive(Debug)]
 pub struct Injections {
     table: Mutex<InjectionTable>,
-    /// Held while orders are carried out, and while the leftovers of an earlier daemon are removed.
+    /// Serializes reconciliation and startup recovery.
     turn: tokio::sync::Mutex<()>,
     pub(super) records: Records,
-    /// The folder with a note for each injector. It ends with a reboot, as everything that they do.
+    /// Directory with one state file per injector. Like the injected faults, it does not survive a reboot.
     pub(super) notes: PathBuf,
 }
 
 #[derive(Debug, Default)]
 struct InjectionTable {
-    /// The names of the faults that ran when the leader last spoke.
+    /// Names of the active faults in the leader's last request.
     names: BTreeMap<ResourceId, String>,
-    /// Those that were stopped here.
+    /// Faults that were stopped locally.
     stopped: BTreeSet<ResourceId>,
-    /// The injections of the present rounds, also those that have ended.
+    /// Injections in the current rounds, including finished ones.
     all: Vec<(Injection, Handle)>,
     /// How far the cluster's time is ahead of this node's.
     ahead: SignedDuration,
 }
 
 impl Injections {
-    /// Opens nothing yet.
+    /// Creates an empty registry without accessing the filesystem.
     pub fn new(data_root: &Path, run_root: &Path) -> Self {
         Self {
             table: Mutex::default(),
@@ -57,13 +57,13 @@ impl Injections {
         self.table.lock()
     }
 
-    /// The cluster's time, as far as this node knows it.
+    /// Returns this node's estimate of the cluster time.
     pub(super) fn now(&self) -> Timestamp {
         let own = Timestamp::now();
         own.checked_add(self.lock().ahead).unwrap_or(own)
     }
 
-    /// Those that last.
+    /// Returns the injections that are still active.
     pub fn active(&self) -> Vec<Injection> {
         self.those(|handle| !handle.has_ended())
     }
@@ -77,12 +77,12 @@ impl Injections {
             .collect()
     }
 
-    /// The faults that the leader has last spoken of.
+    /// Returns the fault names from the leader's last request, by ID.
     pub fn names(&self) -> BTreeMap<ResourceId, String> {
         self.lock().names.clone()
     }
 
-    /// Ends injections, and waits until they have.
+    /// Stops the matching injections and waits for them to finish.
     pub(super) async fn end_where(&self, meant: impl Fn(&Injection) -> bool, reason: &'static str) {
         let handles: Vec<Handle> = self
             .lock()
@@ -94,19 +94,28 @@ impl Injections {
         join_all(handles.iter().map(|handle| handle.end(reason))).await;
     }
 
-    /// The stop button: ends the injections of these faults, and takes no more of them. The leader learns it with its next survey.
+    /// Stops all injections of `faults` and rejects further ones. The leader finds out in its next inventory
+    /// poll.
     pub async fn stop(&self, faults: &BTreeSet<ResourceId>) {
         self.lock().stopped.extend(faults.iter().cloned());
         faults.iter().for_each(|fault| self.records.mark_stopped(fault));
         self.end_where(|injection| faults.contains(&injection.fault), "the fault was stopped").await;
     }
 
-    /// This node's part of a record, and whether it is cut off.
+    /// Returns this node's record entries for a fault, and whether the record was truncated.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the fault ID is invalid or the record file cannot be read.
     pub fn record(&self, fault: &ResourceId) -> std::io::Result<(Vec<Entry>, bool)> {
         self.records.read(fault)
     }
 
-    /// Ends a fault's injections, and removes its record.
+    /// Stops a fault's injections and removes its record.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the fault ID is invalid or its files cannot be removed.
     pub async fn forget(&self, fault: &ResourceId) -> std::io::Result<()> {
         self.stop(&[fault.clone()].into()).await;
         self.records.remove(fault)
@@ -120,20 +129,20 @@ pub fn append_record(agent: &FaultAgent, fault: &ResourceId, what: FaultEvent) {
     agent.injections.records.add(fault, &Entry { time, node: agent.name.clone(), what });
 }
 
-/// Removes what the injectors of an earlier daemon may have left.
+/// Prunes old records and reverts injections left by a previous daemon.
 pub(super) async fn recover(agent: &FaultAgent) {
     let _turn = agent.injections.turn.lock().await;
     agent.injections.records.prune();
     injector::recover(agent).await;
 }
 
-/// Makes the injections of this node those of the orders.
+/// Reconciles this node's injections with the leader's request.
 pub async fn reconcile(agent: Arc<FaultAgent>, orders: InjectionRequest) {
     let this = &agent.injections;
     let _turn = this.turn.lock().await;
     this.lock().ahead = orders.now.duration_since(Timestamp::now());
-    // First, because a container may have had the same fault in the round before.
-    this.end_where(|old| !orders.injections.iter().any(|new| new.is(old)), "the leader has ended it").await;
+    // Stop old injections first, because a container may have had the same fault in the previous round.
+    this.end_where(|old| !orders.injections.iter().any(|new| new.is(old)), "stopped by the leader").await;
     let mut book = this.lock();
     book.stopped.retain(|fault| orders.faults.contains_key(fault));
     book.stopped.extend(orders.faults.keys().filter(|fault| this.records.was_stopped(fault)).cloned());
@@ -150,8 +159,8 @@ pub async fn reconcile(agent: Arc<FaultAgent>, orders: InjectionRequest) {
     }
 }
 
-/// What the leader needs to know of this node. Of the containers' labels it gets those with these keys. `age` is that
-/// of the oldest fault.
+/// Returns this node's containers, injections and request counts for the leader. Container labels are
+/// filtered to `keys`, and `age` is the age of the oldest fault.
 pub async fn inventory(agent: &FaultAgent, keys: &BTreeSet<&str>, age: SignedDuration) -> NodeInventory {
     let http_ingress = Arc::clone(&agent.http_ingress);
     let metrics = gantry_task::spawn_blocking(move || http_ingress.metrics()).await.unwrap_or_default();
@@ -169,7 +178,7 @@ pub async fn inventory(agent: &FaultAgent, keys: &BTreeSet<&str>, age: SignedDur
     let this = &agent.injections;
     let stopped = this.lock().stopped.iter().cloned().collect();
     NodeInventory {
-        // In this order, one that ends meanwhile is in both lists, and not in neither.
+        // With this order, an injection that ends concurrently appears in both lists rather than in neither.
         injections: this.active(),
         past: this.those(Handle::has_ended),
         containers: agent
@@ -188,7 +197,8 @@ fn seen(view: ContainerView, keys: &BTreeSet<&str>, age: SignedDuration) -> Opti
     let ContainerView { id, name, spec, state, network, .. } = view;
     let mut labels = spec.program.labels;
     let task = labels.get(LABEL_TASK_ID).and_then(|id| TaskId::parse(id).ok());
-    // Only services say how many there should be. Of other groups, the budget must count the dead.
+    // Only services declare a replica count. For other groups, the budget must also count recently exited
+    // containers.
     let is_missed =
         task.is_none() && state.finished_at.is_some_and(|end| Timestamp::now().duration_since(end) < age);
     if !state.alive() && state.status != ContainerStatus::Restarting && !is_missed {

@@ -1,4 +1,5 @@
-//! The life of one injector. A note says what it was told, from before its start until nothing of it is left.
+//! Lifecycle of one injector process. A state file holds its request from before it starts until its effects
+//! are reverted.
 
 use super::FaultAgent;
 use super::injections::append_record;
@@ -20,36 +21,37 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-/// A container's injection ends if the leader has not repeated it for so long. That of a node may be the reason for the silence.
+/// Time after which a container injection expires unless the leader renews it. Node injections have no lease,
+/// because they may be what cuts off the leader.
 const LEASE_DURATION: Duration = Duration::from_secs(15);
-/// How long an injector may take to end. One that shares the cgroup of a paused container can't.
+/// Timeout for an injector to exit. An injector in a paused container's cgroup cannot exit at all.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// What the daemon wants of an injector.
+/// Desired state of an injector.
 #[derive(Debug, Clone)]
 enum DesiredState {
-    /// To go on, with these peers.
+    /// Keep running with the given peers.
     Hold(Option<Vec<Subnet>>),
-    /// To end, for this reason.
+    /// Stop for the given reason.
     End(&'static str),
 }
 
-/// Why no injector was started.
+/// An error that prevented an injector from starting.
 #[derive(Debug, thiserror::Error)]
 enum InjectError {
-    #[error("read the fault: {0}")]
+    #[error("invalid fault: {0}")]
     Fault(#[from] InvalidFault),
     #[error(transparent)]
     Engine(#[from] gantry_engine::Error),
-    #[error("the container has limits of its own for disks")]
+    #[error("the container already has disk I/O limits")]
     HasDiskLimits,
-    #[error("the container does not run")]
+    #[error("the container is not running")]
     NotRunning,
-    #[error("write {}: {cause}", .path.display())]
+    #[error("failed to write {}: {cause}", .path.display())]
     Write { path: PathBuf, cause: io::Error },
 }
 
-/// The way to an injector.
+/// Handle to an injector.
 #[derive(Debug, Clone)]
 pub struct Handle {
     desired: watch::Sender<DesiredState>,
@@ -57,12 +59,12 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Renews its lease, unless it was told to end.
+    /// Renews the injector's lease unless it is already stopping.
     pub fn renew(&self, peers: Option<Vec<Subnet>>) {
         self.set_desired(DesiredState::Hold(peers));
     }
 
-    /// Ends it, and waits until nothing of it is left.
+    /// Stops the injector and waits for its cleanup to finish.
     pub async fn end(&self, reason: &'static str) {
         self.set_desired(DesiredState::End(reason));
         self.ended.cancelled().await;
@@ -76,13 +78,13 @@ impl Handle {
         });
     }
 
-    /// Whether nothing of it is left.
+    /// Returns whether the injector has exited and been cleaned up.
     pub fn has_ended(&self) -> bool {
         self.ended.is_cancelled()
     }
 }
 
-/// Starts an injector. What becomes of it goes into the record.
+/// Starts an injector and writes its outcome to the fault record.
 pub fn start(agent: Arc<FaultAgent>, injection: Injection) -> Handle {
     let (desired, options) = watch::channel(DesiredState::Hold(injection.peers.clone()));
     let ended = CancellationToken::new();
@@ -97,7 +99,7 @@ pub fn start(agent: Arc<FaultAgent>, injection: Injection) -> Handle {
     Handle { desired, ended }
 }
 
-/// Returns the last word.
+/// Runs one injection and returns its final reply.
 async fn inject(
     agent: &FaultAgent,
     injection: &Injection,
@@ -111,12 +113,12 @@ async fn inject(
     written.map_err(|cause| InjectError::Write { path: path.clone(), cause })?;
     let word = match hold(agent, injection, order.clone(), options).await {
         Ok(Some(word)) => word,
-        Ok(None) if is_gone(&order) => Reply::Ended("the container has ended".to_owned()),
+        Ok(None) if is_gone(&order) => Reply::Ended("the container exited".to_owned()),
         Ok(None) if injection.settings.0.contains_key("memory") => {
-            Reply::Ended("its injector was killed, as happens when memory runs out".to_owned())
+            Reply::Ended("the injector was killed, probably by the OOM killer".to_owned())
         }
-        Ok(None) => undo(order, "its injector was killed").await,
-        Err(error) => Reply::Failed(format!("start an injector: {error}")),
+        Ok(None) => undo(order, "the injector was killed").await,
+        Err(error) => Reply::Failed(format!("failed to start the injector: {error}")),
     };
     remove(&path);
     Ok(word)
@@ -150,7 +152,7 @@ fn build_request(agent: &FaultAgent, injection: &Injection) -> Result<InjectRequ
         peers: injection.peers.clone(),
         tasks: tasks.filter_map(|view| Process::with_pid(view.state.pid)).collect(),
         lasts: injection.ends_at.duration_since(agent.injections.now()).try_into().unwrap_or_default(),
-        // People choose low handles, and the kernel those from 0x8000 on.
+        // Avoid qdisc handle collisions: users pick low handles, and the kernel allocates from 0x8000 up.
         handle: 0x4000 | getrandom::u32().unwrap_or_default() as u16 >> 2,
         undo: false,
     })
@@ -168,7 +170,7 @@ fn has_disk_limits(view: &ContainerView) -> bool {
         || view.spec.class.as_ref().is_some_and(|class| class.disk_rate + class.disk_iops > 0)
 }
 
-/// Runs an injector to its end. Returns its last word, if it has said one.
+/// Runs an injector until it exits and returns its final reply, if any.
 async fn hold(
     agent: &FaultAgent,
     injection: &Injection,
@@ -193,7 +195,7 @@ async fn hold(
                     }
                     DesiredState::End(reason) => {
                         let is_due = Instant::now() + Duration::from_millis(500) > end;
-                        cause = Some(if is_due { "its time is over" } else { reason });
+                        cause = Some(if is_due { "the duration elapsed" } else { reason });
                         (deadline, injector.child.stdin) = (Instant::now() + EXIT_TIMEOUT, None);
                     }
                 }
@@ -207,9 +209,9 @@ async fn hold(
     })
 }
 
-/// Removes what an injector may have left.
+/// Reverts any effects that an injector left behind.
 async fn undo(order: InjectRequest, reason: &str) -> Reply {
-    let failed = |cause: &str| Reply::Failed(format!("{reason}; remove what it has left: {cause}"));
+    let failed = |cause: &str| Reply::Failed(format!("{reason}; cleanup failed: {cause}"));
     let mut injector = match Injector::start(&InjectRequest { undo: true, ..order }).await {
         Ok(injector) => injector,
         Err(error) => return failed(&error.to_string()),
@@ -217,21 +219,21 @@ async fn undo(order: InjectRequest, reason: &str) -> Reply {
     let word = timeout(EXIT_TIMEOUT, next_message(&mut injector.words)).await;
     injector.finish().await;
     match word.ok().flatten() {
-        None => failed("no answer"),
+        None => failed("no response"),
         Some(Reply::Failed(error)) => failed(&error),
         Some(_) => Reply::Ended(reason.to_owned()),
     }
 }
 
-/// Undoes the injections of an earlier daemon. Their injectors have done so, unless they died with it.
+/// Reverts a previous daemon's injections, in case their injectors died with it before cleaning up.
 pub async fn recover(agent: &FaultAgent) {
     for file in fs::read_dir(&agent.injections.notes).into_iter().flatten().flatten() {
-        // A note that is not whole had no injector.
+        // An incomplete state file means that the injector never started.
         let noted = fs::read(file.path())
             .ok()
             .and_then(|text| serde_json::from_slice::<(Injection, InjectRequest)>(&text).ok());
         if let Some((injection, order)) = noted {
-            report(agent, &injection, undo(order, "the daemon died before this start").await);
+            report(agent, &injection, undo(order, "the previous daemon exited unexpectedly").await);
         }
         remove(&file.path());
     }
@@ -239,11 +241,11 @@ pub async fn recover(agent: &FaultAgent) {
 
 fn remove(path: &Path) {
     if let Err(error) = fs::remove_file(path) {
-        tracing::warn!(path = %path.display(), %error, "remove the note of an injector");
+        tracing::warn!(path = %path.display(), %error, "failed to remove an injector state file");
     }
 }
 
-/// Tells the record, the log and the events.
+/// Writes an injector's reply to the fault record, the log and the event stream.
 fn report(agent: &FaultAgent, injection: &Injection, word: Reply) {
     let victim = injection.victim.name.clone();
     let (action, detail, what) = match word {
@@ -258,13 +260,7 @@ fn report(agent: &FaultAgent, injection: &Injection, word: Reply) {
         Reply::Ended(detail) => ("release", detail.clone(), FaultEvent::Ended { victim, detail }),
         Reply::Failed(detail) => ("fail", detail.clone(), FaultEvent::Failed { victim, detail }),
     };
-    tracing::info!(
-        fault = injection.name,
-        victim = injection.victim.name,
-        action,
-        detail,
-        "a fault on purpose"
-    );
+    tracing::info!(fault = injection.name, victim = injection.victim.name, action, detail, "fault injection");
     let event = Event::local("fault", action, injection.fault.as_str()).with("name", &injection.name);
     agent.engine.publish(event.with("victim", &injection.victim.name).with("detail", detail));
     append_record(agent, &injection.fault, what);
@@ -288,7 +284,8 @@ impl Injector {
         Ok(this)
     }
 
-    /// An injector that does not read has ended, or its lease will.
+    /// Sends a request, closing stdin on failure. An injector that stops reading has exited or will when its
+    /// lease expires.
     async fn send(&mut self, order: &InjectRequest) {
         let line = serde_json::to_string(order).unwrap_or_default() + "\n";
         let Some(input) = &mut self.child.stdin else { return };
@@ -297,7 +294,8 @@ impl Injector {
         }
     }
 
-    /// The kernel removes most effects when the process ends. After its last word it has nothing more to do.
+    /// Kills the injector, which has no work left after its final reply. The kernel reverts most effects when
+    /// the process exits.
     async fn finish(mut self) {
         let _ = timeout(EXIT_TIMEOUT, self.child.kill()).await;
     }

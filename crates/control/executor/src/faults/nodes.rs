@@ -1,4 +1,4 @@
-//! Requests of a manager to the API of all nodes.
+//! Fan-out of API requests from a manager to the nodes.
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, stream};
@@ -14,15 +14,15 @@ use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// So many nodes are asked at the same time.
+/// Maximum number of concurrent node requests.
 const CONCURRENCY: usize = 64;
-/// The longest answer.
+/// Maximum response size in bytes.
 const MAX_RESPONSE_SIZE: usize = 64 << 20;
 
-/// Why a node gave no usable answer.
+/// An error from a request to a node.
 #[derive(Debug, thiserror::Error)]
 enum NodeError {
-    #[error("the time is over")]
+    #[error("timed out")]
     Timeout,
     #[error(transparent)]
     Connect(#[from] gantry_cluster::Error),
@@ -41,21 +41,21 @@ enum NodeError {
     Parse(serde_json::Error),
 }
 
-/// One request for several nodes.
+/// An API request to send to several nodes.
 pub struct NodeRequest<'q> {
-    /// Its method.
+    /// HTTP method.
     pub method: Method,
     /// Path and query.
     pub target: &'q str,
-    /// How long a node may take.
+    /// Per-node timeout.
     pub timeout: Duration,
 }
 
-/// The answers, and a sentence for each node that gave none.
+/// Responses by node, and an error message for each node that failed.
 pub type NodeResponses<T> = (BTreeMap<NodeId, T>, Vec<String>);
 
 impl NodeRequest<'_> {
-    /// Asks all nodes that are not known to be down.
+    /// Sends the request to all nodes that are not marked as down.
     pub async fn ask_all<T: DeserializeOwned>(&self, cluster: &Cluster, state: &State) -> NodeResponses<T> {
         let (down, up): (Vec<_>, Vec<_>) =
             state.nodes().iter().partition(|node| node.status.state == NodeState::Down);
@@ -65,7 +65,7 @@ impl NodeRequest<'_> {
         (answers, silent)
     }
 
-    /// Sends each node its body.
+    /// Sends the request to each node in `bodies`, with that node's body.
     pub async fn ask<T: DeserializeOwned>(
         &self,
         cluster: &Cluster,
@@ -82,7 +82,7 @@ impl NodeRequest<'_> {
                 Ok(answer) => drop(answers.insert(node, answer)),
                 Err(reason) => {
                     let name = state.node(&node).map_or(node.as_str(), |node| &node.description.hostname);
-                    silent.push(format!("node {name} does not answer ({reason})"));
+                    silent.push(format!("request to node {name} failed ({reason})"));
                 }
             }
         }
@@ -107,7 +107,7 @@ impl NodeRequest<'_> {
     }
 }
 
-/// A query with one key and several values.
+/// Builds a query string that repeats `key` for each value.
 pub fn query<'v>(key: &str, values: impl IntoIterator<Item = &'v str>) -> String {
     let pair = |value| {
         format!("{key}={}", percent_encoding::utf8_percent_encode(value, percent_encoding::NON_ALPHANUMERIC))

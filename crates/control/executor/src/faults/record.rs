@@ -1,4 +1,4 @@
-//! A node's part of the records: a file of JSON lines for each fault. No fault fails because its record can't be written.
+//! Per-node fault records, stored as one JSON Lines file per fault. Write errors never fail an injection.
 
 use gantry_model::fault::Entry;
 use gantry_model::id::ResourceId;
@@ -7,20 +7,20 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// A file does not grow beyond this.
+/// Size in bytes at which a record stops accepting entries.
 const MAX_FILE_SIZE: u64 = 16 << 20;
-/// A file that nobody has removed goes after this time.
+/// Age after which leftover record files are pruned.
 const RETENTION: Duration = Duration::from_secs(90 * 24 * 3600);
-/// The ending of a file that says: this fault was stopped here.
+/// Extension of the file that marks a fault as stopped on this node.
 const STOPPED_EXTENSION: &str = "stopped";
 const RECORD_EXTENSION: &str = "jsonl";
 
-/// The folder of the records.
+/// The directory containing the fault records.
 #[derive(Debug)]
 pub struct Records(pub PathBuf);
 
 impl Records {
-    /// An id may come from any client.
+    /// Returns the path of a fault's file, validating the untrusted ID first.
     fn path(&self, fault: &ResourceId, ending: &str) -> io::Result<PathBuf> {
         ResourceId::parse(fault.as_str()).map_err(io::Error::other)?;
         Ok(self.0.join(format!("{fault}.{ending}")))
@@ -33,11 +33,12 @@ impl Records {
             if file.metadata()?.len() < MAX_FILE_SIZE { file.write_all(bytes) } else { Ok(()) }
         };
         if let Err(error) = write() {
-            tracing::warn!(%fault, dir = %self.0.display(), %error, "write the record of a fault");
+            tracing::warn!(%fault, dir = %self.0.display(), %error, "failed to write a fault record");
         }
     }
 
-    /// Adds an entry. Its line begins with the break, so one that a full disk has cut off harms no other.
+    /// Appends an entry. The newline comes first, so an entry truncated by a full disk cannot corrupt the
+    /// next one.
     pub fn add(&self, fault: &ResourceId, entry: &Entry) {
         self.append(
             fault,
@@ -46,7 +47,7 @@ impl Records {
         );
     }
 
-    /// The entries, and whether later ones were left out for lack of room.
+    /// Returns a fault's entries and whether the file reached its size limit.
     pub fn read(&self, fault: &ResourceId) -> io::Result<(Vec<Entry>, bool)> {
         let bytes = match fs::read(self.path(fault, RECORD_EXTENSION)?) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -56,12 +57,12 @@ impl Records {
         Ok((entries.collect(), bytes.len() as u64 >= MAX_FILE_SIZE))
     }
 
-    /// Notes that a fault was stopped here, for later daemons.
+    /// Marks a fault as stopped on this node. The marker survives daemon restarts.
     pub fn mark_stopped(&self, fault: &ResourceId) {
         self.append(fault, STOPPED_EXTENSION, b"");
     }
 
-    /// Whether that was noted.
+    /// Returns whether a fault is marked as stopped on this node.
     pub fn was_stopped(&self, fault: &ResourceId) -> bool {
         self.path(fault, STOPPED_EXTENSION).is_ok_and(|path| path.exists())
     }
@@ -76,7 +77,8 @@ impl Records {
         })
     }
 
-    /// Removes old files. Their faults were removed while this node was away, or nobody cares.
+    /// Removes files older than the retention period, such as those of faults deleted while this node was
+    /// offline.
     pub fn prune(&self) {
         let age = |file: &fs::DirEntry| file.metadata().ok()?.modified().ok()?.elapsed().ok();
         for file in

@@ -1,4 +1,4 @@
-//! One call: its container, and how its output becomes an answer.
+//! Runs one function invocation and converts its output to an HTTP response.
 
 use super::{Shared, cgi};
 use bytes::{Bytes, BytesMut};
@@ -23,21 +23,21 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The body of an answer.
+/// An HTTP response body.
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
 
-/// So much output of a plain program is kept until it ends, because its exit code decides about the answer.
+/// Bytes of output buffered in stdio mode so that the exit code can determine the response status.
 const MAX_BUFFERED_OUTPUT: usize = 64 << 10;
-/// The longest body whose length the client does not say. CGI programs must know it before they begin.
+/// Size limit for request bodies of unknown length, which are buffered because CGI needs the length up front.
 const MAX_UNSIZED_BODY: usize = 1 << 20;
-/// How many pieces of output wait for a slow client.
+/// Number of output chunks buffered for a slow client.
 const OUTPUT_QUEUE_SIZE: usize = 64;
 /// The exit code after SIGKILL.
 const SIGKILL_EXIT_CODE: i32 = 137;
-/// How long a program that has closed its output may take to end.
+/// How long to wait for a process to exit after it closes its output.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A container for one call. Dropping it removes the container.
+/// A container for one invocation, removed on drop.
 pub struct Call {
     engine: Engine,
     id: ContainerId,
@@ -53,7 +53,7 @@ impl std::fmt::Debug for Call {
 }
 
 impl Call {
-    /// Starts a container. Its program runs and waits for input.
+    /// Creates and starts a container whose process then waits for input.
     pub async fn begin(engine: &Engine, request: CreateRequest) -> gantry_engine::Result<Self> {
         let id = engine.containers.create(request).await?.id;
         let options = AttachOptions {
@@ -76,12 +76,12 @@ impl Call {
         Ok(call)
     }
 
-    /// Whether its program has ended already.
+    /// Returns whether the process has already exited.
     pub fn is_over(&self) -> bool {
         self.engine.containers.get(self.id.as_str()).map_or(true, |view| view.state.pid == 0)
     }
 
-    /// How its program has ended.
+    /// Waits for the process to exit and returns its status.
     async fn exit(&mut self) -> Exit {
         let Some(exit) = self.exit.take() else { return Exit::default() };
         let exit = exit.done().await.unwrap_or_default();
@@ -92,7 +92,7 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        // One that has ended removes itself.
+        // An exited container is removed automatically.
         if !self.is_over {
             let (engine, id) = (self.engine.clone(), self.id.clone());
             gantry_task::spawn(async move { remove(&engine, &id).await });
@@ -103,51 +103,52 @@ impl Drop for Call {
 async fn remove(engine: &Engine, id: &ContainerId) {
     let options = RemoveOptions { force: true, volumes: true, link: false };
     if let Err(error) = engine.containers.remove(id.as_str(), options).await {
-        tracing::debug!(container = %id, error = error.full_message(), "remove the container of a call");
+        tracing::debug!(container = %id, error = error.full_message(), "failed to remove a function container");
     }
 }
 
-/// Why there is no answer.
+/// The reason that an invocation failed.
 #[derive(Debug)]
 enum Failure {
-    /// It took too long.
+    /// The invocation timed out.
     TimedOut,
-    /// The program failed.
+    /// The process failed to start or exited with an error.
     Exit(Exit),
-    /// The program's output is no answer.
+    /// The output is not a valid CGI response.
     NoAnswer(cgi::HeadError),
-    /// The output broke off.
+    /// The output stream was interrupted.
     Broken,
 }
 
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::TimedOut => write!(f, "took too long"),
+            Self::TimedOut => write!(f, "timed out"),
             Self::Exit(Exit { error: Some(error), .. }) => write!(f, "could not be started: {error}"),
             Self::Exit(Exit { code: SIGKILL_EXIT_CODE, .. }) => {
                 write!(
                     f,
-                    "failed with exit code {SIGKILL_EXIT_CODE}: it was killed, perhaps because its memory limit is too small"
+                    "failed with exit code {SIGKILL_EXIT_CODE}: it was killed, perhaps because its memory \
+                     limit is too small"
                 )
             }
             Self::Exit(Exit { code, .. }) => write!(f, "failed with exit code {code}"),
             Self::NoAnswer(reason) => write!(f, "{reason}"),
-            Self::Broken => write!(f, "broke off"),
+            Self::Broken => write!(f, "was interrupted"),
         }
     }
 }
 
-/// Who has called.
+/// The client of an invocation.
 #[derive(Debug, Clone, Copy)]
 pub struct Caller {
-    /// His address.
+    /// Client IP address.
     pub ip: IpAddr,
-    /// Whether it is a router, whose headers say who has really called.
+    /// Whether the client is the reverse proxy, whose forwarding headers are trusted.
     pub is_router: bool,
 }
 
-/// The output of a call that runs.
+/// Output of a running invocation.
 struct Output {
     shared: Arc<Shared>,
     call: Call,
@@ -157,7 +158,7 @@ struct Output {
 }
 
 impl Output {
-    /// The next piece of the answer; `None` at its end.
+    /// Returns the next stdout chunk, or `None` at EOF. Forwards stderr to the log.
     async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         loop {
             let frame = timeout_at(self.deadline, self.call.attachment.output.next()).await;
@@ -170,27 +171,27 @@ impl Output {
         }
     }
 
-    /// Fails if the program did.
+    /// Waits for the process to exit, and fails unless it succeeded.
     async fn end(&mut self) -> Result<(), Failure> {
         let exit = timeout(EXIT_TIMEOUT, self.call.exit()).await.map_err(|_| Failure::TimedOut)?;
         if exit.code == 0 && exit.error.is_none() { Ok(()) } else { Err(Failure::Exit(exit)) }
     }
 
-    /// The rest of the output as the body of an answer. If the program fails, the body breaks off. A client that reads slowly
-    /// can't make the call longer than it may be.
+    /// Streams the remaining output as a response body, which is aborted on failure. A slow client cannot
+    /// extend the invocation's deadline.
     fn stream(mut self, begun: Bytes, checks_exit: bool) -> Body {
         let (sender, pieces) = mpsc::channel::<io::Result<Frame<Bytes>>>(OUTPUT_QUEUE_SIZE);
         gantry_task::spawn(async move {
             let passed = tokio::select! {
                 passed = self.pass(&sender, begun, checks_exit) => passed,
-                // Nobody wants the rest.
+                // The client disconnected.
                 () = sender.closed() => return,
             };
             if let Err(failure) = passed {
-                self.shared.log_line(format!("a call was cut off: it {failure}\n"));
-                // The container and its place are free from now on, also if the client does not read.
+                self.shared.log_line(format!("call aborted: the function {failure}\n"));
+                // Release the container and its permit now, even if the client is not reading.
                 drop(self);
-                let _ = sender.send(Err(io::Error::other("the function has failed"))).await;
+                let _ = sender.send(Err(io::Error::other("the function failed"))).await;
             }
         });
         StreamBody::new(ReceiverStream::new(pieces)).boxed_unsync()
@@ -214,7 +215,7 @@ impl Output {
     }
 }
 
-/// Answers a call.
+/// Handles one HTTP request by invoking the function.
 pub async fn answer(shared: Arc<Shared>, caller: Caller, request: Request<Incoming>) -> Response<Body> {
     let name = shared.name.clone();
     let refuse = |status, reason: &str| {
@@ -226,26 +227,31 @@ pub async fn answer(shared: Arc<Shared>, caller: Caller, request: Request<Incomi
     let deadline = Instant::now() + shared.function.timeout;
     let form = shared.function.form;
     let (head, body) = request.into_parts();
-    // A slow client takes no place before its first words are here.
+    // Read the start of the body first, so that a slow client does not hold a concurrency permit.
     let (length, body) = match timeout_at(deadline, Input::begin(body, form)).await {
         Ok(Ok(begun)) => begun,
         Ok(Err(BodyError::TooLong)) => {
-            return refuse(StatusCode::LENGTH_REQUIRED, "must know the length of such a long request");
+            return refuse(StatusCode::LENGTH_REQUIRED, "requires Content-Length for a request of this size");
         }
         Ok(Err(BodyError::Broken)) => {
-            return refuse(StatusCode::BAD_REQUEST, "got only a part of the request");
+            return refuse(StatusCode::BAD_REQUEST, "received an incomplete request");
         }
-        Err(_) => return refuse(StatusCode::REQUEST_TIMEOUT, "waited too long for the request"),
+        Err(_) => return refuse(StatusCode::REQUEST_TIMEOUT, "timed out waiting for the request"),
     };
     let variables = match form {
         IoFormat::Stdio => None,
         IoFormat::Cgi => match cgi::variables(&head, caller, length) {
             Some(variables) => Some(variables),
-            None => return refuse(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "can't take so many headers"),
+            None => {
+                return refuse(
+                    StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+                    "cannot accept request headers of this size",
+                );
+            }
         },
     };
     let Ok(Ok(place)) = timeout_at(deadline, Arc::clone(&shared.permits).acquire_owned()).await else {
-        return refuse(StatusCode::SERVICE_UNAVAILABLE, "has too many calls");
+        return refuse(StatusCode::SERVICE_UNAVAILABLE, "has too many concurrent calls");
     };
     let mut call = match timeout_at(deadline, shared.begin()).await {
         Ok(Ok(call)) => call,
@@ -253,18 +259,18 @@ pub async fn answer(shared: Arc<Shared>, caller: Caller, request: Request<Incomi
             tracing::warn!(
                 function = shared.name,
                 error = error.full_message(),
-                "start the container of a call"
+                "failed to start a function container"
             );
-            // Callers must not learn what is inside.
-            shared.log_line(format!("start the container of a call: {}\n", error.full_message()));
+            // Log the details instead of exposing them to the client.
+            shared.log_line(format!("failed to start a function container: {}\n", error.full_message()));
             return refuse(StatusCode::INTERNAL_SERVER_ERROR, "could not be started");
         }
-        Err(_) => return refuse(StatusCode::GATEWAY_TIMEOUT, "took too long to start"),
+        Err(_) => return refuse(StatusCode::GATEWAY_TIMEOUT, "timed out while starting"),
     };
     let input = call.attachment.input.take();
     let feeding = gantry_task::spawn(async move {
         if let Some(input) = input {
-            // A program need not read all that it gets.
+            // The process is not required to read all of its input.
             drop(feed(input, variables, body).await);
         }
     });
@@ -275,9 +281,9 @@ pub async fn answer(shared: Arc<Shared>, caller: Caller, request: Request<Incomi
         IoFormat::Cgi => gateway(output).await,
     };
     answered.unwrap_or_else(|failure| {
-        shared.log_line(format!("a call failed: it {failure}\n"));
+        shared.log_line(format!("call failed: the function {failure}\n"));
         match failure {
-            Failure::TimedOut => refuse(StatusCode::GATEWAY_TIMEOUT, "took too long"),
+            Failure::TimedOut => refuse(StatusCode::GATEWAY_TIMEOUT, "timed out"),
             Failure::Exit(exit) if exit.error.is_some() => {
                 refuse(StatusCode::INTERNAL_SERVER_ERROR, "could not be started")
             }
@@ -285,27 +291,28 @@ pub async fn answer(shared: Arc<Shared>, caller: Caller, request: Request<Incomi
                 refuse(StatusCode::INTERNAL_SERVER_ERROR, &format!("failed with exit code {}", exit.code))
             }
             Failure::NoAnswer(reason) => refuse(StatusCode::BAD_GATEWAY, &reason.to_string()),
-            Failure::Broken => refuse(StatusCode::BAD_GATEWAY, "broke off"),
+            Failure::Broken => refuse(StatusCode::BAD_GATEWAY, "was interrupted"),
         }
     })
 }
 
-/// The body of a request: what has come already, and the rest.
+/// A request body, split into its buffered prefix and the unread remainder.
 struct Input {
     begun: Bytes,
     rest: Option<Incoming>,
 }
 
-/// Why a body can't be taken.
+/// An error in reading a request body.
 enum BodyError {
-    /// Nobody knows its length.
+    /// The body has no declared length and is too large to buffer.
     TooLong,
-    /// The client broke off.
+    /// The client aborted the request.
     Broken,
 }
 
 impl Input {
-    /// Reads the begin of a body, and its length. A CGI program must know the length, so a body without one is read whole.
+    /// Buffers the start of a body and determines its length. For CGI, a body of unknown length is read in
+    /// full.
     async fn begin(mut body: Incoming, form: IoFormat) -> Result<(u64, Self), BodyError> {
         let length = body.size_hint().exact();
         let is_measured = length.is_some() || form == IoFormat::Stdio;
@@ -339,7 +346,8 @@ async fn feed(
     input.write_all(&body.begun).await?;
     if let Some(mut rest) = body.rest {
         while let Some(frame) = rest.frame().await {
-            // The program must not take a part of the input for all of it. The call ends with its connection.
+            // Keep stdin open so that truncated input is not mistaken for complete input. Closing the
+            // connection aborts the invocation.
             let Ok(frame) = frame else { return std::future::pending().await };
             if let Ok(data) = frame.into_data() {
                 input.write_all(&data).await?;
@@ -349,7 +357,8 @@ async fn feed(
     input.shutdown().await
 }
 
-/// The answer of a plain program: its output. Its exit code decides about the status, unless there is too much to keep.
+/// Builds a response from a stdio function's output. The exit code determines the status unless the output is
+/// too large to buffer.
 async fn plain(mut output: Output) -> Result<Response<Body>, Failure> {
     let mut kept = BytesMut::new();
     let is_whole = loop {
@@ -366,7 +375,7 @@ async fn plain(mut output: Output) -> Result<Response<Body>, Failure> {
     }
     let kind = match std::str::from_utf8(&kept) {
         Ok(_) => "text/plain; charset=utf-8",
-        // A character may be cut in two.
+        // The buffer may end in the middle of a UTF-8 sequence.
         Err(error) if !is_whole && error.error_len().is_none() => "text/plain; charset=utf-8",
         Err(_) => "application/octet-stream",
     };
@@ -378,7 +387,7 @@ async fn plain(mut output: Output) -> Result<Response<Body>, Failure> {
     response.map_err(|_| Failure::Broken)
 }
 
-/// The answer of a CGI program: a head, then the body.
+/// Builds a response from a CGI function's headers and body.
 async fn gateway(mut output: Output) -> Result<Response<Body>, Failure> {
     let mut begun = BytesMut::new();
     let head = loop {

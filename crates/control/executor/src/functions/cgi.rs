@@ -1,4 +1,5 @@
-//! The Common Gateway Interface (RFC 3875): variables from a request, and an answer from output. Pure.
+//! Common Gateway Interface (RFC 3875): builds request meta-variables and parses response headers. Performs
+//! no I/O.
 
 use super::call::Caller;
 use gantry_model::function::MAX_ENV_BYTES;
@@ -7,15 +8,16 @@ use http::request::Parts;
 use http::{StatusCode, Version};
 use percent_encoding::percent_decode_str;
 
-/// The longest head of an answer.
+/// Maximum size of the response headers in bytes.
 const MAX_HEAD_SIZE: usize = 64 << 10;
-/// The most headers of an answer.
+/// Maximum number of response headers.
 const MAX_HEADERS: usize = 128;
-/// Headers that do not concern programs. `Proxy` would become HTTP_PROXY, which programs take for their own setting.
+/// Request headers that get no `HTTP_*` variable. `Proxy` would become `HTTP_PROXY`, which applications treat
+/// as their proxy setting.
 const EXCLUDED_HEADERS: [&str; 5] =
     ["proxy", "content-length", "content-type", "connection", "transfer-encoding"];
 
-/// The variables of a call, as `gantry-runtime init` reads them. `None` if they are too long.
+/// Encodes a request's CGI variables for `gantry-runtime init`. Returns `None` if they exceed the size limit.
 pub fn variables(head: &Parts, caller: Caller, length: u64) -> Option<Vec<u8>> {
     let text = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
     let forwarded = |name: &str| text(name).filter(|_| caller.is_router);
@@ -38,7 +40,7 @@ pub fn variables(head: &Parts, caller: Caller, length: u64) -> Option<Vec<u8>> {
         ("SERVER_PORT", forwarded("x-forwarded-port").unwrap_or(port)),
         ("REQUEST_METHOD", head.method.as_str()),
         ("REQUEST_URI", whole),
-        // The folder that the router has taken off.
+        // The path prefix stripped by the reverse proxy.
         ("SCRIPT_NAME", forwarded("x-forwarded-prefix").unwrap_or_default()),
         ("QUERY_STRING", head.uri.query().unwrap_or_default()),
         ("REMOTE_ADDR", forwarded("x-real-ip").unwrap_or(&caller.ip.to_string())),
@@ -65,7 +67,7 @@ pub fn variables(head: &Parts, caller: Caller, length: u64) -> Option<Vec<u8>> {
     }
     let mut text = Vec::new();
     for (name, value) in all {
-        // No variable holds a zero byte. A path with one means nothing to a program.
+        // Environment variables cannot contain NUL, so truncate at the first one.
         let value = value.into_iter().take_while(|byte| *byte != 0);
         text.extend(name.into_bytes().into_iter().chain([b'=']).chain(value).chain([0]));
     }
@@ -73,32 +75,32 @@ pub fn variables(head: &Parts, caller: Caller, length: u64) -> Option<Vec<u8>> {
     Some([&length.to_be_bytes(), text.as_slice()].concat())
 }
 
-/// The head of an answer.
+/// Parsed CGI response headers.
 #[derive(Debug)]
 pub struct Head {
-    /// The status.
+    /// HTTP status code.
     pub status: StatusCode,
-    /// The headers.
+    /// Headers to send to the client.
     pub headers: HeaderMap,
-    /// Its length in the output.
+    /// Length of the header block in bytes.
     pub length: usize,
 }
 
-/// Why a program's output is not a CGI response. The text continues "the function …".
+/// The reason that output is not a valid CGI response. Each message completes the phrase "the function …".
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub enum HeadError {
     /// The headers do not parse.
-    #[error("has written no head of an answer")]
+    #[error("returned malformed response headers")]
     Malformed,
     /// The headers exceed the size limit.
-    #[error("has written an endless head")]
+    #[error("returned oversized response headers")]
     TooLong,
     /// The output ended before the headers did.
-    #[error("has written no answer")]
+    #[error("returned no complete response")]
     Incomplete,
 }
 
-/// Reads the head of an answer; `None` if there must be more.
+/// Parses CGI response headers. Returns `None` if more output is needed.
 pub fn head(output: &[u8]) -> Result<Option<Head>, HeadError> {
     let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let wrong = HeadError::Malformed;
@@ -119,14 +121,14 @@ pub fn head(output: &[u8]) -> Result<Option<Head>, HeadError> {
         }
         let name = HeaderName::from_bytes(header.name.as_bytes()).map_err(|_| wrong)?;
         let value = HeaderValue::from_bytes(header.value).map_err(|_| wrong)?;
-        // The server decides how the answer travels.
+        // The server controls hop-by-hop headers.
         if !["connection", "transfer-encoding"].contains(&name.as_str()) {
             map.append(name, value);
         }
     }
     let usual = if map.contains_key(LOCATION) { StatusCode::FOUND } else { StatusCode::OK };
     let status = status.unwrap_or(usual);
-    // Those below 200 are no answers.
+    // A 1xx status is not a final response.
     if status.is_informational() {
         return Err(wrong);
     }

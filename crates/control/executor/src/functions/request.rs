@@ -1,5 +1,5 @@
-//! The containers of a function: the host, and one for each call. Both follow from the request for a usual container of the
-//! service. Pure.
+//! Derives a function's host and invocation containers from the service's regular create request. Performs no
+//! I/O.
 
 use crate::container::{LABEL_TASK_ID, LABEL_TASK_NAME};
 use gantry_engine::{ContainerView, CreateRequest};
@@ -9,10 +9,10 @@ use gantry_model::container::{
 use gantry_model::function::{AWAIT_ENV, Function, IoFormat, LISTEN_ENV, PORT};
 use std::collections::BTreeMap;
 
-/// Label of a call's container with the id of its host.
+/// Label on an invocation container that holds its host container's ID.
 pub const LABEL_HOST: &str = "gantry.function.host";
 
-/// The host: it listens, and nothing of the image runs in it.
+/// Builds the request for the host container, which only listens and runs no code from the image.
 pub fn host(mut request: CreateRequest) -> CreateRequest {
     let spec = &mut request.spec;
     spec.program.env = vec![format!("{LISTEN_ENV}={PORT}")];
@@ -25,7 +25,7 @@ pub fn host(mut request: CreateRequest) -> CreateRequest {
     request
 }
 
-/// The container of a call. It has the host's network.
+/// Builds the request for an invocation container, which shares the host's network.
 pub fn call(request: CreateRequest, host: &ContainerView, function: &Function) -> CreateRequest {
     let mut program = request.spec.program;
     program.labels.retain(|label, _| label != LABEL_TASK_ID && label != LABEL_TASK_NAME);
@@ -52,7 +52,7 @@ pub fn call(request: CreateRequest, host: &ContainerView, function: &Function) -
         hosts: Vec::new(),
         links: Vec::new(),
         sysctls: BTreeMap::new(),
-        // The output is the answer.
+        // Stdout is the response, so it is not logged.
         log: Log { driver: "none".to_owned(), ..Log::default() },
         init: if is_cgi { Some(true) } else { request.spec.init },
         written: RawDockerConfig { mounts: request.spec.written.mounts, ..RawDockerConfig::default() },

@@ -1,41 +1,43 @@
-//! The folder of one hand-over, in the folder of its slot. It has the name of the new task.
+//! The directory for one handover, located in the slot directory and named after the new task.
 //!
-//! Both containers write there, so nothing in it is trusted: no path leads out of the slot's folder, and no file is read.
+//! Both containers can write to it, so its contents are untrusted: paths are confined to the slot directory,
+//! and file contents are never read.
 
 use gantry_linux::root::{Root, RootError};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// The link in the slot's folder that leads the old program to the hand-over.
+/// Symlink in the slot directory that points the old process to the current handover.
 const NEXT_LINK: &str = "next";
-/// The link whose text is the outcome. Only the first one who makes it succeeds, so everybody sees the same.
+/// Symlink whose target is the outcome. Only the first attempt to create it succeeds, so all parties agree.
 const OUTCOME_LINK: &str = "outcome";
 const TAKEN: &str = "taken";
 const KEPT: &str = "kept";
-/// The file that tells the next daemon not to ask again.
+/// Marker file that keeps a restarted daemon from triggering the old process again.
 const ASKED_FILE: &str = "asked";
 
-/// What a program says by making a file.
+/// A marker file that a process creates to signal progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Marker {
-    /// The new one can take the state.
+    /// The new process is ready to receive the state.
     Ready,
-    /// The old one has given all of it.
+    /// The old process has sent all of its state.
     Done,
 }
 
-/// How a hand-over has ended.
+/// The result of a handover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// There was none: the program has begun with a state of its own.
+    /// No handover took place, and the process started with its own state.
     Absent,
-    /// The new program has the state.
+    /// The new process took the state.
     Taken,
-    /// The old one has it.
+    /// The old process kept the state.
     Kept,
 }
 
-/// The place of a hand-over. Nothing is kept open, because the slot's folder is unmounted after its last container.
+/// Location of a handover. Holds no file descriptors, because the slot directory is unmounted when its last
+/// container stops.
 #[derive(Debug)]
 pub struct HandoverDir {
     slot: PathBuf,
@@ -43,13 +45,15 @@ pub struct HandoverDir {
 }
 
 impl HandoverDir {
-    /// The hand-over to a task.
+    /// Returns the location of the handover to `task`.
     pub fn new(slot: PathBuf, task: &str) -> Self {
         Self { slot, name: task.into() }
     }
 
-    /// Makes it, and removes what earlier ones have left. Those of the `elders`, which still run, stay: an overtaken program
-    /// would take a missing folder for a first start. Blocks.
+    /// Creates the directory and removes leftovers from earlier handovers. Performs blocking I/O.
+    ///
+    /// The directories of still-running `elders` are kept, because a superseded process would treat a missing
+    /// directory as a first start.
     pub fn begin(&self, elders: &[Self]) -> Result<(), RootError> {
         let root = Root::open(&self.slot)?;
         for name in root.read_dir(".")?.iter().filter(|name| elders.iter().all(|elder| **name != elder.name))
@@ -57,12 +61,12 @@ impl HandoverDir {
             root.remove_all(name)?;
         }
         root.mkdir(&self.name, 0o777)?;
-        // The two programs may have different users.
+        // The two processes may run as different users.
         root.chmod(&self.name, 0o777)?;
         root.symlink(&self.name, NEXT_LINK)
     }
 
-    /// Whether a program has said something.
+    /// Returns whether the marker file exists.
     pub fn has(&self, mark: Marker) -> bool {
         let file = match mark {
             Marker::Ready => "ready",
@@ -71,7 +75,7 @@ impl HandoverDir {
         Root::open(&self.slot).is_ok_and(|root| root.exists(self.name.join(file)))
     }
 
-    /// Notes that the old program is asked. Returns whether this is the first time.
+    /// Records that the old process is being triggered. Returns `false` if that was already recorded.
     pub fn mark_asked(&self) -> Result<bool, RootError> {
         match Root::open(&self.slot)?.create_new(self.name.join(ASKED_FILE), 0o644) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
@@ -79,7 +83,7 @@ impl HandoverDir {
         }
     }
 
-    /// `None` while the hand-over goes on.
+    /// Returns the outcome, or `None` while the handover is in progress.
     pub fn outcome(&self) -> Option<Outcome> {
         let Ok(root) = Root::open(&self.slot) else { return Some(Outcome::Absent) };
         match root.readlink(self.name.join(OUTCOME_LINK)) {
@@ -91,9 +95,10 @@ impl HandoverDir {
         }
     }
 
-    /// Leaves the state with the old program, unless there is an outcome already. Returns the one that counts.
+    /// Aborts the handover unless it already has an outcome, and returns the final outcome.
     pub fn give_up(&self) -> Outcome {
-        // If this fails, somebody was faster, or the folder is gone or full. The link says which.
+        // This fails if another party won the race or the directory is missing or full. Reading the symlink
+        // gives the result either way.
         let _ = Root::open(&self.slot).and_then(|root| root.symlink(KEPT, self.name.join(OUTCOME_LINK)));
         self.outcome().unwrap_or(Outcome::Kept)
     }
