@@ -1,51 +1,52 @@
-//! When garbage is collected, and what counts as garbage.
+//! Garbage collection settings.
 
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// Things that exist only here, and may go although somebody seems to want them.
+/// Resources that cannot be restored and are therefore collected only if the operator opts in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExtraTarget {
-    /// Stopped containers with a name, or with a long life.
+    /// Stopped containers that are named or long-lived.
     Containers,
-    /// Images that no registry has.
+    /// Images that cannot be pulled from a registry.
     Images,
-    /// Anonymous volumes with files and a long life.
+    /// Long-lived anonymous volumes that contain files.
     Volumes,
 }
 
-/// What is collected, and when. Marks are percent of the disk, and an age of `None` is never reached.
+/// Garbage collection policy. Thresholds are percentages of the disk size, and an age of `None` disables
+/// removal by age.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GcSettings {
-    /// Whether the daemon collects by itself.
+    /// Whether garbage collection runs automatically.
     pub is_enabled: bool,
-    /// Above this mark it makes room, …
+    /// High watermark: the disk usage above which space is reclaimed.
     pub high: u64,
-    /// … down to this one.
+    /// Low watermark: the disk usage at which reclaiming stops.
     pub low: u64,
-    /// It warns if more than this can't be collected.
+    /// Percentage of unreclaimable data above which the daemon warns.
     pub warn: u64,
-    /// Time between two collections on a disk that has room.
+    /// Interval between runs when there is no disk pressure.
     pub interval: Duration,
-    /// What a pull or a build brings back does not go for the disk so long after its use.
+    /// Minimum idle time before disk pressure can evict a resource that can be pulled or rebuilt.
     pub min_age: Duration,
-    /// The same for what exists only here.
+    /// Minimum idle time before disk pressure can evict a resource that exists only on this node.
     pub scratch_min_age: Duration,
-    /// Images go when they were not used for so long.
+    /// Idle time after which images are removed.
     pub image_age: Option<Duration>,
-    /// The same for stopped containers.
+    /// Idle time after which stopped containers are removed.
     pub container_age: Option<Duration>,
-    /// The same for anonymous volumes.
+    /// Idle time after which anonymous volumes are removed.
     pub volume_age: Option<Duration>,
-    /// The same for parts of the build cache.
+    /// Idle time after which build cache records are removed.
     pub build_cache_age: Option<Duration>,
-    /// Bytes that the build cache may take; `None`: it depends on the disk.
+    /// Build cache limit in bytes, or `None` to derive it from the disk size.
     pub build_cache_size: Option<u64>,
-    /// Labels that keep a thing: `key` or `key=value`.
+    /// Labels that protect a resource, as `key` or `key=value`.
     pub keep_labels: Vec<String>,
-    /// What may go, too.
+    /// Additional categories of resources to collect.
     pub also: Vec<ExtraTarget>,
 }
 

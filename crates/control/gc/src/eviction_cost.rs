@@ -1,7 +1,8 @@
-//! What is lost with a container, a volume or an image. Pure.
+//! Pure functions that classify containers, volumes and images by the cost of losing them.
 //!
-//! Docker removes nothing by itself, so its users keep things by doing nothing. Whatever exists only here therefore stays if
-//! there is any sign that somebody wants it: a name that he gave, or more than a day of service.
+//! Docker never removes anything automatically, so users expect resources to persist. A resource that exists
+//! only on this node is therefore kept if there is any sign that it matters: a user-assigned name, or more
+//! than a day of use.
 
 use crate::config::{ExtraTarget, GcSettings as Settings};
 use crate::plan::EvictionCost;
@@ -13,18 +14,18 @@ use gantry_model::container::{ContainerStatus, IpcMode, NetworkMode, PidMode, Re
 use jiff::{SignedDuration, Timestamp};
 use std::collections::BTreeMap;
 
-/// What has served for longer was not made for one job.
+/// Resources used for longer than this are not considered temporary.
 const SHORT_LIVED_THRESHOLD: SignedDuration = SignedDuration::from_hours(24);
-/// This label keeps anything, whatever the settings are.
+/// Label that protects a resource regardless of the settings.
 const LABEL_KEEP: &str = "gantry.keep";
-/// Labels of containers that somebody else looks after.
+/// Labels that mark a container as managed by another component, each with the reason to report.
 const OWNER_LABELS: [(&str, &str); 3] = [
     (LABEL_TASK_ID, "it belongs to a service"),
     (gantry_executor::LABEL_FUNCTION_HOST, "it belongs to a service"),
     (LABEL_PROJECT, "it belongs to a Compose project"),
 ];
 
-/// The first reason that holds; otherwise this worth.
+/// Returns `Kept` with the first reason that applies, or `worth` if none does.
 fn unless<const N: usize>(reasons: [(bool, &str); N], worth: EvictionCost) -> EvictionCost {
     reasons
         .into_iter()
@@ -45,7 +46,7 @@ fn has_served(from: Timestamp, to: Timestamp) -> bool {
     to.duration_since(from) > SHORT_LIVED_THRESHOLD
 }
 
-/// The containers without which one can't start, as it names them.
+/// Returns the names or IDs of the containers that `spec` needs in order to start.
 pub fn dependencies(spec: &Spec) -> impl Iterator<Item = &str> {
     let joined = [
         if let NetworkMode::Container(other) = &spec.network { Some(other) } else { None },
@@ -57,7 +58,7 @@ pub fn dependencies(spec: &Spec) -> impl Iterator<Item = &str> {
     joined.into_iter().flatten().chain(linked).chain(givers).map(String::as_str)
 }
 
-/// The worth of a container. Others may need it as their company.
+/// Classifies a container. `is_company` means that another container depends on it.
 pub fn container(view: &ContainerView, is_company: bool, settings: &Settings) -> EvictionCost {
     let (status, labels) = (view.state.status, &view.spec.program.labels);
     if !matches!(status, ContainerStatus::Created | ContainerStatus::Exited | ContainerStatus::Dead) {
@@ -71,14 +72,14 @@ pub fn container(view: &ContainerView, is_company: bool, settings: &Settings) ->
         (view.spec.restart != RestartPolicy::No, "it has a restart policy"),
         (is_company, "another container refers to it"),
         (is_careful && !view.is_unnamed, "it has a name"),
-        (is_careful && has_served(view.created, view.last_use()), "it has served for more than a day"),
+        (is_careful && has_served(view.created, view.last_use()), "it was in use for more than a day"),
     ];
     by_label(labels, settings).unwrap_or_else(|| unless(reasons, EvictionCost::Scratch))
 }
 
-/// Why a volume stays, whatever is in it.
+/// Returns `Kept` if the volume must be kept regardless of its contents.
 pub fn kept_volume(stock: &VolumeGcInfo, settings: &Settings) -> Option<EvictionCost> {
-    // Anybody can put Docker's label for anonymous volumes on one with a name.
+    // Check the name too, because users can put Docker's anonymous-volume label on a named volume.
     let is_anonymous =
         stock.volume.anonymous && gantry_model::id::ContainerId::parse(&stock.volume.name).is_ok();
     let reasons = [(!is_anonymous, "it has a name"), (!stock.containers.is_empty(), "a container uses it")];
@@ -86,20 +87,20 @@ pub fn kept_volume(stock: &VolumeGcInfo, settings: &Settings) -> Option<Eviction
     kept.or_else(|| by_label(&stock.volume.labels, settings))
 }
 
-/// The worth of an anonymous volume that no container uses.
+/// Classifies an anonymous volume that no container uses.
 pub fn volume(stock: &VolumeGcInfo, contents: Contents, settings: &Settings) -> EvictionCost {
     let (created, released) = (stock.volume.created, stock.volume.released);
     let is_careful = !settings.also.contains(&ExtraTarget::Volumes);
     match contents {
-        Contents::Elsewhere => EvictionCost::Kept("its files lie elsewhere".to_owned()),
+        Contents::Elsewhere => EvictionCost::Kept("its data is stored externally".to_owned()),
         Contents::Empty => EvictionCost::Scratch,
         Contents::Files(_) => {
             let reasons = [
-                // Nobody knows since when such a volume is unused.
-                (released.is_none(), "it has files, and no container here has left it"),
+                // Without a release time, the idle time is unknown.
+                (released.is_none(), "it has files and its last use is unknown"),
                 (
                     is_careful && released.is_some_and(|released| has_served(created, released)),
-                    "it has files, and has served for more than a day",
+                    "it has files and was in use for more than a day",
                 ),
             ];
             unless(reasons, EvictionCost::Data)
@@ -107,15 +108,15 @@ pub fn volume(stock: &VolumeGcInfo, contents: Contents, settings: &Settings) -> 
     }
 }
 
-/// The worth of an image.
+/// Classifies an image.
 pub fn image(stocked: &ImageUsage, settings: &Settings) -> EvictionCost {
     let (image, remote) = (&stocked.image, &stocked.image.record.remote);
     let is_replaceable = !remote.is_empty() && image.repo_tags.iter().all(|tag| remote.contains(tag));
     let is_careful = !is_replaceable && !settings.also.contains(&ExtraTarget::Images);
     let reasons = [
         (stocked.is_busy, "a build, pull or push uses it"),
-        (stocked.is_sibling, "it goes with the image for another platform"),
-        (is_careful && !image.is_dangling(), "no registry has it under its name"),
+        (stocked.is_sibling, "it is a platform variant of another image"),
+        (is_careful && !image.is_dangling(), "its tag is not known to exist in a registry"),
         (is_careful && image.record.parent.is_some(), "it was committed from a container"),
     ];
     let labels = image.config.config.as_ref().and_then(|config| config.labels.as_ref());

@@ -1,4 +1,4 @@
-//! A survey lists all that takes room on this node, with its worth.
+//! Scans the node for resources that use disk space and determines their eviction cost.
 
 use crate::Collector;
 use crate::config::GcSettings as Settings;
@@ -13,16 +13,16 @@ use jiff::Timestamp;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-/// Whose files are counted. A volume may have millions.
+/// The resources to measure. Measuring is expensive, since a volume can hold millions of files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sizes {
-    /// Those of containers and volumes that may go.
+    /// Only containers and volumes that are eligible for removal.
     OfCandidates,
-    /// Those of everything.
+    /// All resources.
     OfAll,
 }
 
-/// What a survey has seen, by ids. A removal checks that it is still so.
+/// Resource state at scan time, by ID. Removal verifies that it has not changed.
 #[derive(Debug, Default)]
 pub struct Observations {
     pub containers: HashMap<String, ContainerView>,
@@ -31,7 +31,7 @@ pub struct Observations {
     pub steps: HashSet<String>,
 }
 
-/// Looks at everything.
+/// Lists the node's containers, volumes, images and build cache records.
 pub async fn scan(gc: &Collector, sizes: Sizes) -> Result<(Vec<Resource>, Observations), GcError> {
     let (settings, mut seen) = (&gc.settings, Observations::default());
     let mut resources = containers(gc, sizes, &mut seen).await;
@@ -67,7 +67,7 @@ async fn containers(gc: &Collector, sizes: Sizes, seen: &mut Observations) -> Ve
         let mut thing =
             resource(Kind::Container, view.id.to_string(), view.name.clone(), worth, view.last_use());
         if sizes == Sizes::OfAll || thing.eviction_cost == EvictionCost::Scratch {
-            // One that is gone meanwhile takes no room.
+            // The container may have been removed since it was listed.
             thing.size = engine.footprint(&view.id).await.unwrap_or_default();
         }
         seen.containers.insert(thing.id.clone(), view);
@@ -113,7 +113,7 @@ fn image(stocked: ImageUsage, settings: &Settings, seen: &mut Observations) -> R
     Resource { parts, containers, ..thing }
 }
 
-/// `None` for a step that is newer than the stock.
+/// Converts a build cache record. Returns `None` for a step created after the image store was scanned.
 fn cached(
     kept: CacheRecord,
     steps: &mut HashMap<Digest, StepUsage>,
@@ -132,7 +132,7 @@ fn cached(
     Some(Resource { size, parts, ..resource(Kind::BuildCache, kept.id, kept.description, worth, kept.used) })
 }
 
-/// Keeps the images and volumes that the managers need. If they do not answer, all may be needed.
+/// Protects the images and volumes that services need. If no manager responds, all of them are protected.
 async fn keep_for_services(gc: &Collector, resources: &mut [Resource], seen: &Observations) {
     let names = |resource: &Resource| -> Vec<String> {
         seen.images
@@ -151,7 +151,7 @@ async fn keep_for_services(gc: &Collector, resources: &mut [Resource], seen: &Ob
             Ok(needs) => {
                 names(resource).iter().find_map(|name| needs.get(name)).map(|who| format!("{who} needs it"))
             }
-            Err(error) => Some(format!("no manager tells whether a service needs it: {}", error.message)),
+            Err(error) => Some(format!("cannot check whether a service needs it: {}", error.message)),
         };
         if let Some(reason) = reason {
             resource.eviction_cost = EvictionCost::Kept(reason);

@@ -1,8 +1,24 @@
-//! The collection of images, containers, volumes and parts of the build cache that nothing uses (docs/disk.md).
+//! Garbage collection of unused images, containers, volumes and build cache records (docs/disk.md).
 //!
-//! A collection has three steps: `survey` lists what there is, with its `worth`; `plan` decides; `removal` acts. It runs
-//! from time to time, when the disk passes its high watermark, before a pull that would not fit, and on request. Only one
-//! runs at a time.
+//! A [`Collector`] runs periodically, when disk usage exceeds the high watermark, before a pull that would
+//! not fit, and on request. Only one run is active at a time. [`watch`] drives automatic runs, [`collect`]
+//! starts a manual one, and [`forecast`] is a dry run.
+//!
+//! Each run has three stages:
+//!
+//! 1. `inventory` lists the node's resources, and `eviction_cost` classifies them.
+//! 2. `plan` assigns each resource a [`Disposition`], based on [`GcSettings`].
+//! 3. `removal` deletes the selected resources unless they changed since the scan.
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_gc::{ExtraTarget, GcSettings};
+//!
+//! // Also collect images that cannot be pulled again.
+//! let settings = GcSettings { also: vec![ExtraTarget::Images], ..GcSettings::default() };
+//! assert_eq!((settings.high, settings.low), (85, 80));
+//! ```
 
 mod config;
 mod eviction_cost;
@@ -29,36 +45,38 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// Time between two looks at the disk.
+/// Interval between disk usage checks.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Time between two surveys of a disk that stays too full.
+/// Delay between runs while the disk stays above the high watermark.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// A pull waits for room at most so long. Then it tries its luck.
+/// Maximum time that a pull waits for free space before proceeding anyway.
 const PULL_WAIT_TIMEOUT: Duration = Duration::from_secs(120);
-/// If a pull would fail otherwise, images and steps are safe only for so long after their use. It is kubelet's default.
+/// Reduced minimum age for images and build steps when a pull would otherwise fail. Matches the kubelet
+/// default.
 const MIN_AGE: Duration = Duration::from_secs(120);
-/// A pull that would leave less than this, or 2 % of a small disk, is taken to fail.
+/// A pull is expected to fail if it would leave less free space than this or 2% of the disk, whichever is
+/// smaller.
 const MIN_FREE_BYTES: u64 = 256 << 20;
-/// What interrupted pulls have left is kept so long on a disk that has room.
+/// Retention for data from interrupted pulls when there is no disk pressure.
 const LEFTOVER_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Why a collection fails as a whole.
+/// An error that aborts a garbage collection run.
 #[derive(Debug, thiserror::Error)]
 pub enum GcError {
-    /// The kernel does not tell how full the disk is.
-    #[error("measure the disk with {}", .0.display())]
+    /// Disk usage could not be read for this path.
+    #[error("failed to read disk usage for {}", .0.display())]
     Disk(PathBuf),
-    /// The engine failed.
-    #[error("list the volumes")]
+    /// The engine could not list volumes.
+    #[error("failed to list volumes")]
     Engine(#[from] gantry_engine::Error),
-    /// The store failed.
-    #[error("remove images and layers")]
+    /// The image store could not remove images or layers.
+    #[error("failed to remove images and layers")]
     Images(#[from] gantry_images::Error),
-    /// The builder failed.
-    #[error("go through the build cache")]
+    /// The builder could not access its cache.
+    #[error("failed to access the build cache")]
     Builder(#[from] gantry_builder::Error),
-    /// A thread died.
-    #[error("the collection was interrupted")]
+    /// A background task panicked or was canceled.
+    #[error("garbage collection was interrupted")]
     Interrupted(#[from] tokio::task::JoinError),
 }
 
@@ -66,11 +84,11 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
     Ok(gantry_task::spawn_blocking(work).await?)
 }
 
-/// The parts of a node that the collector works on.
+/// The node subsystems that the collector operates on.
 pub struct GcNode {
-    /// The daemon's id, for events.
+    /// Daemon ID reported in events.
     pub id: String,
-    /// The node's name, for events.
+    /// Node name reported in events.
     pub name: String,
     /// The directory whose file system is watched.
     pub data_root: PathBuf,
@@ -80,7 +98,7 @@ pub struct GcNode {
     pub images: Arc<gantry_images::Store>,
     /// The build cache.
     pub builder: gantry_builder::Builder,
-    /// Knows what services may need again.
+    /// Cluster handle, used to find the images and volumes that services still need.
     pub cluster: gantry_cluster::Cluster,
 }
 
@@ -93,12 +111,12 @@ pub struct Collector {
     status: Mutex<Status>,
 }
 
-/// What the collections have found and done since the daemon started.
+/// Garbage collection statistics since the daemon started.
 #[derive(Debug, Clone, Default)]
 pub struct Status {
-    /// Bytes that could go after the last one; `None` before the first.
+    /// Bytes still reclaimable after the last run, or `None` before the first run.
     pub reclaimable: Option<u64>,
-    /// How many things were removed, and their bytes.
+    /// Count and total bytes of removed resources, by kind.
     pub removed: BTreeMap<Kind, (u64, u64)>,
 }
 
@@ -108,7 +126,7 @@ impl Collector {
         Self { node, settings, turn: Default::default(), wake: Notify::new(), status: Mutex::default() }
     }
 
-    /// Returns its settings.
+    /// Returns the collector's settings.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
@@ -117,7 +135,7 @@ impl Collector {
         self.status.lock()
     }
 
-    /// The present status.
+    /// Returns a snapshot of the statistics.
     pub fn status(&self) -> Status {
         self.lock().clone()
     }
@@ -133,12 +151,12 @@ impl Collector {
     }
 }
 
-/// The result of a collection, or its forecast.
+/// The result of a garbage collection run or dry run.
 #[derive(Debug)]
 pub struct Report {
-    /// The disk at the end.
+    /// Disk usage after the run.
     pub disk: Disk,
-    /// The fate of everything.
+    /// The decision for each resource.
     pub verdicts: Vec<Verdict>,
 }
 
@@ -147,7 +165,8 @@ fn measure(gc: &Collector) -> Result<Disk, GcError> {
     Disk::usable(root).ok_or_else(|| GcError::Disk(root.clone()))
 }
 
-/// Measures when all that was removed is really gone. Otherwise more would be collected for the same bytes.
+/// Reads disk usage after background deletions finish. Reading earlier would cause more to be collected than
+/// necessary.
 async fn measure_settled(gc: &Collector) -> Result<Disk, GcError> {
     let (images, engine) = (Arc::clone(&gc.node.images), gc.node.engine.clone());
     blocking(move || {
@@ -158,7 +177,8 @@ async fn measure_settled(gc: &Collector) -> Result<Disk, GcError> {
     measure(gc)
 }
 
-/// The usual demand. It includes the pulls in progress, unless a registry has named a size that can't fit anyway.
+/// Returns the watermark-based target, including space for pulls in progress. Pulls are ignored if the size
+/// reported by the registry could never fit.
 pub fn watermarks(gc: &Collector) -> ReclaimTarget {
     let size = measure(gc).map_or(0, |disk| disk.size);
     ReclaimTarget::Watermarks(
@@ -166,14 +186,25 @@ pub fn watermarks(gc: &Collector) -> ReclaimTarget {
     )
 }
 
-/// What a collection would do now.
+/// Reports what a run would remove, without removing anything.
+///
+/// # Errors
+///
+/// Fails if volumes or the build cache cannot be listed, disk usage cannot be read, or a background task
+/// panics.
 pub async fn forecast(gc: &Collector, demand: ReclaimTarget) -> Result<Report, GcError> {
     let (resources, _) = inventory::scan(gc, Sizes::OfAll).await?;
     let disk = measure(gc)?;
     Ok(Report { disk, verdicts: plan::decide(resources, disk, demand, &gc.settings, Timestamp::now()) })
 }
 
-/// Collects for a client. A client that goes away does not leave it half done.
+/// Runs garbage collection on request. The run completes even if the returned future is dropped.
+///
+/// # Errors
+///
+/// Fails if resources cannot be listed, disk usage cannot be read, data from interrupted pulls cannot be
+/// removed, or a background task panics. Failures to remove individual resources appear in the [`Report`]
+/// instead.
 pub async fn collect(gc: Arc<Collector>, demand: ReclaimTarget) -> Result<Report, GcError> {
     let whole = async move {
         let _turn = gc.turn.lock().await;
@@ -182,7 +213,7 @@ pub async fn collect(gc: Arc<Collector>, demand: ReclaimTarget) -> Result<Report
     gantry_task::spawn(whole).await?
 }
 
-/// One collection. The caller has the turn.
+/// Runs garbage collection once. The caller must hold the `turn` lock.
 async fn run(
     gc: &Collector,
     demand: ReclaimTarget,
@@ -201,14 +232,14 @@ async fn run(
     Ok(Report { disk: measure_settled(gc).await?, verdicts })
 }
 
-/// Looks after the disk until the daemon stops.
+/// Monitors disk usage and collects garbage until `stop` is canceled.
 pub async fn watch(gc: Arc<Collector>, stop: CancellationToken) {
     let settings = &gc.settings;
     if !settings.is_enabled {
         return;
     }
     gc.node.images.set_reclaimer(Arc::new(PullReclaimer(Arc::downgrade(&gc))));
-    // The first one comes soon, because a daemon may never live for a whole interval.
+    // Schedule the first run early, because the daemon may never stay up for a full interval.
     let mut next = Instant::now() + settings.interval.min(RETRY_INTERVAL);
     let (mut not_before, mut was_warned) = (Instant::now(), false);
     let pause = || tokio::time::timeout(POLL_INTERVAL.min(settings.interval), gc.wake.notified());
@@ -229,7 +260,8 @@ pub async fn watch(gc: Arc<Collector>, stop: CancellationToken) {
     }
 }
 
-/// A collection that no client waits for. Returns whether it has removed something, or the disk has room anyway.
+/// Runs garbage collection and logs any error. Returns whether anything was removed or there is already
+/// enough free space.
 async fn collect_in_background(gc: &Collector, settings: &Settings) -> bool {
     match run(gc, watermarks(gc), settings, Sizes::OfCandidates).await {
         Ok(Report { disk, verdicts }) => {
@@ -237,13 +269,13 @@ async fn collect_in_background(gc: &Collector, settings: &Settings) -> bool {
                 || verdicts.iter().any(|verdict| matches!(verdict.fate, Disposition::Goes(_)))
         }
         Err(error) => {
-            tracing::warn!(error = gantry_model::error::chain(&error), "collect what nothing uses");
+            tracing::warn!(error = gantry_model::error::chain(&error), "garbage collection failed");
             false
         }
     }
 }
 
-/// A sentence if the disk fills with what no collection will remove.
+/// Returns a warning if unreclaimable data exceeds the warning threshold.
 pub fn warning(gc: &Collector) -> Option<String> {
     let settings = &gc.settings;
     let reclaimable = if settings.is_enabled { gc.lock().reclaimable? } else { 0 };
@@ -251,7 +283,7 @@ pub fn warning(gc: &Collector) -> Option<String> {
     let staying = disk.used().saturating_sub(reclaimable);
     (staying > disk.share(settings.warn)).then(|| {
         format!(
-            "The disk with {} fills up: {} % of it can't be collected, and {} are free",
+            "The disk containing {} is filling up: {}% is in use and cannot be reclaimed, {} free",
             gc.node.data_root.display(),
             staying / (disk.size / 100).max(1),
             human_size(disk.free)
@@ -259,7 +291,7 @@ pub fn warning(gc: &Collector) -> Option<String> {
     })
 }
 
-/// Makes room for the pulls of a daemon.
+/// Hook that frees disk space for image pulls.
 #[derive(Debug)]
 struct PullReclaimer(Weak<Collector>);
 
@@ -271,13 +303,14 @@ impl SpaceReclaimer for PullReclaimer {
             if !is_tight(&gc, reserve) {
                 return gc.wake.notify_one();
             }
-            // A pull that is given up does not leave the collection half done.
+            // Spawn the run so that canceling the pull does not interrupt it.
             let _ = tokio::time::timeout(PULL_WAIT_TIMEOUT, gantry_task::spawn(reclaim_space(gc))).await;
         })
     }
 }
 
-/// Pulls wait if they would leave less than a third of the room above the high watermark.
+/// Returns the free space that a pull must leave to proceed without waiting: a third of the capacity above
+/// the high watermark.
 fn reserve(disk: Disk, settings: &Settings) -> u64 {
     (disk.share(100 - settings.high) / 3).max(min_free_bytes(disk, settings))
 }
@@ -286,7 +319,7 @@ fn min_free_bytes(disk: Disk, _: &Settings) -> u64 {
     disk.share(2).min(MIN_FREE_BYTES)
 }
 
-/// Whether the pulls in progress would leave less than a margin.
+/// Returns whether the pulls in progress would leave less free space than `margin`.
 fn is_tight(gc: &Collector, margin: fn(Disk, &Settings) -> u64) -> bool {
     let (Ok(disk), ReclaimTarget::Watermarks(coming)) = (measure(gc), watermarks(gc)) else {
         return false;
@@ -299,7 +332,7 @@ async fn reclaim_space(gc: Arc<Collector>) {
     let usual = &gc.settings;
     let urgent = Settings { min_age: usual.min_age.min(MIN_AGE), ..usual.clone() };
     for (settings, margin) in [(usual, reserve as fn(Disk, &Settings) -> u64), (&urgent, min_free_bytes)] {
-        // Another pull may have made room meanwhile.
+        // Another pull may have freed space in the meantime.
         if is_tight(&gc, margin) {
             collect_in_background(&gc, settings).await;
         }

@@ -1,8 +1,8 @@
-//! The decision: what goes, what could go, and what stays. Pure.
+//! Pure logic that decides which resources to remove.
 //!
-//! Three causes are tried one after the other: a thing is old, the build cache is too large, the disk is too full. For the
-//! disk all kinds stand in one line, the longest unused first. Otherwise forgotten containers would keep their images, and
-//! images that are wanted every day would go in their place.
+//! Three rules apply in order: maximum age, build cache size, and disk pressure. Under disk pressure, all
+//! kinds share one least-recently-used queue. Otherwise abandoned containers would pin their images, and
+//! images in daily use would be evicted instead.
 
 use crate::config::GcSettings as Settings;
 use gantry_images::eviction::Part;
@@ -14,12 +14,12 @@ use serde::Serialize;
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// Without a setting, the build cache may take this part of its disk, …
+/// The default build cache limit is the disk size divided by this value.
 const CACHE_DISK_DIVISOR: u64 = 10;
-/// … and so many bytes in any case.
+/// Lower bound for the default build cache limit, in bytes.
 const MIN_CACHE_LIMIT: u64 = 2 << 30;
 
-/// What a thing is. Containers come first, because they have to go before their images.
+/// The kind of a resource. Containers sort first because they must be removed before their images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
@@ -29,15 +29,15 @@ pub enum Kind {
     Volume,
     /// An image.
     Image,
-    /// A part of the build cache.
+    /// A build cache record.
     BuildCache,
 }
 
 impl Kind {
-    /// All of them.
+    /// All kinds, in sort order.
     pub const ALL: [Kind; 4] = [Kind::Container, Kind::Volume, Kind::Image, Kind::BuildCache];
 
-    /// Its word in the API.
+    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Kind::Container => "container",
@@ -48,97 +48,98 @@ impl Kind {
     }
 }
 
-/// What is lost with a thing.
+/// The cost of removing a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EvictionCost {
-    /// Only time: a pull or a build brings it back.
+    /// Can be restored by a pull or a build.
     Replaceable,
-    /// It exists only here, but nothing says that anybody wants it.
+    /// Exists only on this node, but appears to be temporary.
     Scratch,
-    /// The same with a container's data. It goes by its age, but never for the disk.
+    /// Appears to be temporary, but holds container data. Removed by age, never under disk pressure.
     Data,
-    /// It stays, for this reason.
+    /// Must be kept, for the given reason.
     Kept(String),
 }
 
-/// Something that takes room.
+/// A resource that uses disk space.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resource {
-    /// What it is.
+    /// The kind of resource.
     pub kind: Kind,
-    /// Its id among those of its kind.
+    /// ID, unique within the kind.
     pub id: String,
-    /// Its name for people.
+    /// Display name.
     pub name: String,
-    /// What is lost with it.
+    /// The cost of removing the resource.
     pub eviction_cost: EvictionCost,
-    /// When it was last used.
+    /// Time of last use.
     pub used: Timestamp,
-    /// Bytes that only it has.
+    /// Size in bytes, excluding `parts`.
     pub size: u64,
-    /// Files that others may have, too.
+    /// Content that may be shared with other resources, such as layers.
     pub parts: Vec<Part>,
-    /// The ids of the containers that have to go first.
+    /// IDs of the containers that must be removed first.
     pub containers: Vec<String>,
 }
 
-/// Why something goes.
+/// The reason for removing a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
-    /// It was not used for so long.
+    /// The resource has been unused for at least this long.
     Age(Duration),
-    /// The build cache is larger than it may be.
+    /// The build cache exceeds its size limit.
     CacheSize,
-    /// The disk needs room.
+    /// Disk space is low.
     Disk,
 }
 
-/// What becomes of a thing.
+/// The decision about a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Disposition {
-    /// It goes now.
+    /// Removed in this run.
     Goes(Cause),
-    /// It goes when the disk needs room.
+    /// Eligible for removal under disk pressure.
     CouldGo,
-    /// It stays, for this reason.
+    /// Kept, for the given reason.
     Stays(String),
 }
 
 impl Disposition {
-    /// The reason, for people.
+    /// Returns a human-readable reason for the decision.
     pub fn reason(&self) -> String {
         match self {
             Disposition::Goes(Cause::Age(age)) => format!("unused for more than {}", span(*age)),
             Disposition::Goes(Cause::CacheSize) => "the build cache is too large".to_owned(),
-            Disposition::Goes(Cause::Disk) => "the disk needs room".to_owned(),
+            Disposition::Goes(Cause::Disk) => "disk space is low".to_owned(),
             Disposition::CouldGo => "nothing uses it".to_owned(),
             Disposition::Stays(reason) => reason.clone(),
         }
     }
 }
 
-/// A thing with its fate.
+/// A resource and the decision about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
-    /// The thing.
+    /// The resource that was evaluated.
     pub resource: Resource,
-    /// Its fate.
+    /// Whether the resource is removed or kept.
     pub fate: Disposition,
-    /// Bytes that the disk gains if it goes after all before it. So a common layer counts once, for its last owner.
+    /// Bytes freed by removing the resource after all preceding ones. A shared layer counts only toward its
+    /// last owner.
     pub bytes: u64,
 }
 
-/// How much room is asked for.
+/// The amount of disk space to reclaim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReclaimTarget {
-    /// What the watermarks say, as if so many bytes of pulls were written already.
+    /// Enough to satisfy the watermarks, counting this many bytes of pending pulls as already written.
     Watermarks(u64),
-    /// All that may go.
+    /// Everything that is eligible for removal.
     Everything,
 }
 
 impl ReclaimTarget {
-    /// Bytes that are missing on a disk.
+    /// Returns the number of bytes to free on `disk`.
     pub fn missing(self, disk: Disk, settings: &Settings) -> u64 {
         let ReclaimTarget::Watermarks(coming) = self else { return u64::MAX };
         let used = disk.used().saturating_add(coming);
@@ -146,7 +147,8 @@ impl ReclaimTarget {
     }
 }
 
-/// The fates of all things: those that go in the order of their removal, then those that could go, then those that stay.
+/// Returns a verdict for every resource: first those to remove, in removal order, then those eligible for
+/// removal, then those to keep.
 pub fn decide(
     mut resources: Vec<Resource>,
     disk: Disk,
@@ -179,7 +181,8 @@ pub fn decide(
     verdicts
 }
 
-/// The fates by worth and age. An image is in use for as long as its containers are, and waits for them.
+/// Decides on each resource by eviction cost and age. An image inherits its containers' last use and is never
+/// removed before them.
 fn each_by_itself(resources: &mut [Resource], settings: &Settings, now: Timestamp) -> Vec<Disposition> {
     let containers: HashMap<String, (Timestamp, Disposition)> = resources
         .iter()
@@ -187,7 +190,7 @@ fn each_by_itself(resources: &mut [Resource], settings: &Settings, now: Timestam
         .map(|resource| (resource.id.clone(), (resource.used, by_age(resource, settings, now))))
         .collect();
     let fate = |resource: &mut Resource| {
-        // An unknown container is just being created.
+        // A container that the scan missed is still being created.
         let users: Vec<_> = resource.containers.iter().map(|id| containers.get(id)).collect();
         resource.used = users.iter().flatten().map(|(used, _)| *used).fold(resource.used, Timestamp::max);
         if users.iter().any(|user| user.is_none_or(|(_, fate)| matches!(fate, Disposition::Stays(_)))) {
@@ -204,7 +207,7 @@ fn each_by_itself(resources: &mut [Resource], settings: &Settings, now: Timestam
 }
 
 fn by_age(resource: &Resource, settings: &Settings, now: Timestamp) -> Disposition {
-    // A use in the future means that the clock was set back.
+    // The last use can be in the future if the clock was set back.
     let unused = Duration::try_from(now.duration_since(resource.used)).unwrap_or_default();
     let age = match resource.kind {
         Kind::Container => settings.container_age,
@@ -227,7 +230,8 @@ fn by_age(resource: &Resource, settings: &Settings, now: Timestamp) -> Dispositi
     }
 }
 
-/// Lets the oldest parts of the build cache go, until the rest has a size. Layers that an image has, too, do not count.
+/// Evicts the oldest build cache records until the rest fit in `most` bytes. Layers shared with an image do
+/// not count.
 fn limit_cache(line: &mut [(Resource, Disposition)], most: u64) {
     let mut counted: HashMap<Digest, u64> = HashMap::new();
     counted.extend(
@@ -249,7 +253,7 @@ fn limit_cache(line: &mut [(Resource, Disposition)], most: u64) {
     }
 }
 
-/// Finds what each removal gains.
+/// Computes the bytes freed by each removal.
 fn weigh(line: Vec<(Resource, Disposition)>) -> Vec<Verdict> {
     let mut last_owners: HashMap<Digest, usize> = HashMap::new();
     for (place, (resource, _)) in line.iter().enumerate() {
@@ -262,7 +266,7 @@ fn weigh(line: Vec<(Resource, Disposition)>) -> Vec<Verdict> {
     line.into_iter().enumerate().map(verdict).collect()
 }
 
-/// A duration within a sentence. Days stay days, as in the settings.
+/// Formats a duration for use in a sentence. Long durations are given in days, as in the settings.
 fn span(duration: Duration) -> String {
     match duration.as_secs() / (24 * 3600) {
         days @ 2.. => format!("{days} days"),
@@ -303,7 +307,7 @@ mod tests {
         going.map(|verdict| verdict.resource.id.as_str()).collect::<Vec<_>>().join(" ")
     }
 
-    /// What goes from a disk of 1000 bytes with the default settings.
+    /// Returns the resources removed from a 1000-byte disk with default settings.
     fn going(resources: &[Resource], used: u64) -> String {
         names(&decided(resources, used, ReclaimTarget::Watermarks(0), &Settings::default()))
     }

@@ -1,4 +1,5 @@
-//! Carrying a decision out. The owner of each thing checks again, under its own lock, that nobody has used it since.
+//! Executes a garbage collection plan. Each subsystem rechecks, under its own lock, that the resource has not
+//! been used since the scan.
 
 use crate::Collector;
 use crate::inventory::Observations;
@@ -13,7 +14,8 @@ use jiff::SignedDuration;
 use std::error::Error;
 use std::sync::Arc;
 
-/// Removes all that goes. What turns out to be needed stays, and so does what can't be removed.
+/// Removes the selected resources. If one is in use again or cannot be removed, its verdict changes to
+/// `Stays`.
 pub async fn execute(gc: &Collector, verdicts: &mut [Verdict], seen: &Observations) {
     release_volumes(gc, verdicts).await;
     let going = verdicts.iter_mut().filter(|verdict| matches!(verdict.fate, Disposition::Goes(_)));
@@ -47,7 +49,8 @@ pub async fn execute(gc: &Collector, verdicts: &mut [Verdict], seen: &Observatio
     }
 }
 
-/// Removes the managers' records of the volumes that go. Otherwise a later service with such a volume would wait for it.
+/// Deletes the cluster records of the volumes being removed, so that a later service does not wait for a
+/// volume that no longer exists.
 async fn release_volumes(gc: &Collector, verdicts: &mut [Verdict]) {
     let goes = |verdict: &&mut Verdict| {
         verdict.resource.kind == Kind::Volume && matches!(verdict.fate, Disposition::Goes(_))
@@ -67,13 +70,13 @@ fn victim(resource: &Resource) -> Option<Victim> {
     Some(Victim { key: Digest::parse_hex(resource.id.trim_start_matches("sha256:"))?, used: resource.used })
 }
 
-/// Removes images and steps. Returns the digits of their ids.
+/// Removes images and build steps, and returns their hex IDs.
 async fn evict(gc: &Collector, victims: Vec<Victim>) -> Result<Vec<String>, GcError> {
     let images = Arc::clone(&gc.node.images);
     Ok(blocking(move || images.evict(&victims)).await??.iter().map(Digest::hex).collect())
 }
 
-/// Removes contexts and cache mounts. Returns their ids.
+/// Removes build contexts and cache mounts, and returns their IDs.
 async fn forget(gc: &Collector, verdicts: &[&mut Verdict]) -> Result<Vec<String>, GcError> {
     let Some(newest) = verdicts.iter().map(|verdict| verdict.resource.used).max() else {
         return Ok(Vec::new());
@@ -86,21 +89,21 @@ async fn forget(gc: &Collector, verdicts: &[&mut Verdict]) -> Result<Vec<String>
     Ok(gc.node.builder.prune(removal).await?.into_iter().map(|kept| kept.id).collect())
 }
 
-/// Tells of a removal, or takes the verdict back.
+/// Publishes events for a successful removal, or changes the verdict to `Stays`.
 fn conclude(gc: &Collector, verdict: &mut Verdict, seen: &Observations, is_gone: Result<bool, &impl Error>) {
     let Verdict { resource, fate, bytes } = verdict;
     match is_gone {
         Ok(true) => {}
-        Ok(false) => return *fate = Disposition::Stays("it was in use just now".to_owned()),
+        Ok(false) => return *fate = Disposition::Stays("it was used during garbage collection".to_owned()),
         Err(error) => {
             let error = gantry_model::error::chain(error);
             tracing::warn!(
                 kind = resource.kind.as_str(),
                 name = resource.name,
                 error,
-                "collect what nothing uses"
+                "failed to remove an unused resource"
             );
-            return *fate = Disposition::Stays(format!("it can't be removed: {error}"));
+            return *fate = Disposition::Stays(format!("removal failed: {error}"));
         }
     }
     tracing::info!(
@@ -111,7 +114,7 @@ fn conclude(gc: &Collector, verdict: &mut Verdict, seen: &Observations, is_gone:
         "collected"
     );
     if let Some(image) = seen.images.get(&resource.id).filter(|_| resource.kind == Kind::Image) {
-        // Docker's clients follow these.
+        // Docker clients expect these events.
         for name in &image.repo_tags {
             gc.node.engine.publish(Event::local("image", "untag", &resource.id).with("name", name));
         }
