@@ -1,9 +1,10 @@
-//! Measures the planner: `cargo run --release -p gantry-planner --example placements [NODES] [TASKS] [SCENE]`.
+//! Planner benchmark: `cargo run --release -p gantry-planner --example placements [NODES] [TASKS]
+//! [SCENARIO]`.
 //!
-//! Each scene plans all tasks of an empty cluster, as one leader would, and applies the plan, as every
-//! manager does. Both are given in wall-clock time and in processor time. On a machine that also does other
-//! work, only the processor time counts. Then all tasks run, and the example shows what a plan costs at rest,
-//! after one report, and when one node is lost.
+//! Each scenario plans all tasks on an empty cluster, as the leader does, and applies the plan, as every
+//! manager does. Both steps are reported in wall-clock and CPU time. On a busy machine, only CPU time is
+//! meaningful. With all tasks running, the benchmark then measures planning when idle, after one status
+//! report, and after a node failure.
 
 use gantry_model::id::{NetworkId, NodeId, ServiceId};
 use gantry_model::network::{Ipam, IpamConfig, NetworkSpec};
@@ -18,7 +19,7 @@ use jiff::{SignedDuration, Timestamp};
 use std::ops::{AddAssign, Sub};
 use std::time::{Duration, Instant};
 
-/// A scene: given the number of nodes and tasks, it returns the services to create.
+/// A scenario's name and a function from node and task counts to the services to create.
 type Scenario = (&'static str, fn(u64, u64) -> Vec<ServiceSpec>);
 
 const SCENARIOS: [Scenario; 6] = [
@@ -27,17 +28,16 @@ const SCENARIOS: [Scenario; 6] = [
     ("networks and ports, services of 100", networked),
     ("spread over three levels, services of 1000", levels),
     ("global services", global),
-    ("services of 10 with ports of their nodes", host_ports),
+    ("services of 10 with host ports", host_ports),
 ];
 
-/// Wall-clock time and processor time.
 #[derive(Clone, Copy, Default)]
 struct Elapsed {
     wall: Duration,
     cpu: Duration,
 }
 
-/// A moment on both clocks.
+/// A reading of the wall clock and the CPU clock.
 #[derive(Clone, Copy)]
 struct Stopwatch {
     wall: Instant,
@@ -46,8 +46,8 @@ struct Stopwatch {
 
 impl Stopwatch {
     fn now() -> Self {
-        // proc(5): the first number is the time on a processor, in nanoseconds. (Valgrind does not offer the
-        // clock for it.)
+        // The first field is CPU time in nanoseconds; see proc(5). Valgrind does not support the equivalent
+        // clock.
         let text = std::fs::read_to_string("/proc/self/schedstat").unwrap_or_default();
         let cpu = text.split_whitespace().next().and_then(|number| number.parse().ok()).unwrap_or(0);
         let cpu = Duration::from_nanos(cpu);
@@ -123,7 +123,7 @@ fn spread_over(labels: &[&str]) -> Vec<PlacementPreference> {
     labels.iter().map(over).collect()
 }
 
-/// Half of the services have a constraint, and a tenth are spread over zones.
+/// Builds services of which half have a constraint and a tenth are spread over zones.
 fn mixed(_: u64, tasks: u64) -> Vec<ServiceSpec> {
     let service = |number: u64| {
         let mut spec = replicated(number, 100);
@@ -143,7 +143,7 @@ fn one(_: u64, tasks: u64) -> Vec<ServiceSpec> {
     vec![replicated(0, tasks.min(100_000))]
 }
 
-/// Each service is in one of ten networks, and a tenth of them publish a port.
+/// Builds services that each join one of ten networks. A tenth of them publish a port.
 fn networked(_: u64, tasks: u64) -> Vec<ServiceSpec> {
     let service = |number: u64| {
         let mut spec = replicated(number, 100);
@@ -237,7 +237,7 @@ impl Bench {
     fn apply(&mut self, changes: &[Change]) -> Elapsed {
         let began = Stopwatch::now();
         if let Err(refused) = self.state.apply(self.state.index() + 1, self.now, changes) {
-            println!("refused: {refused}: {}", refused.reason);
+            println!("rejected: {refused}: {}", refused.reason);
         }
         began.spent()
     }
@@ -257,7 +257,7 @@ impl Bench {
         }
     }
 
-    /// Lets every task run.
+    /// Reports every assigned task as running.
     fn start(&mut self) {
         let running: Vec<Change> = self
             .state
@@ -270,7 +270,7 @@ impl Bench {
             })
             .collect();
         let spent = self.apply(&running);
-        println!("  all report that they run: applied     {}", spent.seconds(running.len()));
+        println!("  all tasks report running: applied     {}", spent.seconds(running.len()));
         self.settle();
     }
 
@@ -280,7 +280,7 @@ impl Bench {
         for _ in 0..ROUNDS {
             self.planner.plan(&self.state, self.now, &mut self.ids);
         }
-        println!("  a plan at rest: {}", began.spent().milliseconds(ROUNDS));
+        println!("  idle plan: {}", began.spent().milliseconds(ROUNDS));
         let Some(task) = self.state.tasks().iter().next().cloned() else { return };
         let (mut planning, mut applying) = (Elapsed::default(), Elapsed::default());
         for round in 0..ROUNDS {
@@ -316,7 +316,7 @@ impl Bench {
     }
 }
 
-/// The value of a line of /proc/self/status, in KiB.
+/// Reads a field of /proc/self/status, in KiB.
 fn memory(line: &str) -> u64 {
     let text = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let found = text.lines().find_map(|candidate| candidate.strip_prefix(line)?.split_whitespace().nth(1));
@@ -337,14 +337,14 @@ fn play((name, services): Scenario, nodes: u64, tasks: u64) {
     drop(services);
     let settled = bench.settle();
     let placed = bench.state.tasks().iter().filter(|task| task.status.state == TaskState::Assigned).count();
-    println!("  {placed} tasks placed, of {}", bench.state.tasks().len());
+    println!("  {placed} of {} tasks placed", bench.state.tasks().len());
     println!("  planned  {}", settled.planning.seconds(placed));
     println!("  applied  {}", settled.applying.seconds(placed));
     let mut both = settled.planning;
     both += settled.applying;
-    println!("  together {}", both.seconds(placed));
+    println!("  total    {}", both.seconds(placed));
     let each = memory("VmRSS").saturating_sub(before) * 1024 / u64::try_from(placed.max(1)).unwrap_or(1);
-    println!("  memory: {each} bytes for each task; at most {} MiB", memory("VmHWM") / 1024);
+    println!("  memory: {each} bytes per task; peak {} MiB", memory("VmHWM") / 1024);
     bench.start();
     bench.rest();
     bench.lose_a_node();

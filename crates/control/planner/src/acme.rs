@@ -1,6 +1,7 @@
-//! Decides for which hosts the cluster orders a certificate from an ACME server, and when.
+//! Decides which ACME certificates to order and when.
 //!
-//! The backoff after a failed order is in the status of the host's [`Certificate`], so a new leader keeps to it.
+//! The backoff after a failed order is stored in the status of the hostname's [`Certificate`], so it survives
+//! leader changes.
 
 use crate::change::Change;
 use crate::ids::Ids;
@@ -11,21 +12,22 @@ use gantry_resources::{Metadata, RawResource, Resource};
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 
-/// A certificate that the cluster has.
+/// A certificate stored in the cluster.
 #[derive(Debug)]
 pub struct StoredCertificate {
-    /// The name of its secret.
+    /// Name of the secret that holds the certificate.
     pub secret: String,
-    /// The hosts for which it is valid; `*.` stands for one label.
+    /// Hostnames covered by the certificate. A `*.` prefix matches one DNS label.
     pub names: Vec<String>,
-    /// When it expires, in seconds since 1970.
+    /// Expiry time, in Unix seconds.
     pub until: i64,
-    /// When it is renewed, in seconds since 1970. `None` if a user provided it, and so has to renew it.
+    /// Renewal time, in Unix seconds. `None` for user-provided certificates, which are not renewed
+    /// automatically.
     pub renewed: Option<i64>,
 }
 
 impl StoredCertificate {
-    /// Whether it is good for a host.
+    /// Returns whether the certificate is valid for `host`.
     pub fn covers(&self, host: &str) -> bool {
         let is_below =
             |domain| host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain));
@@ -34,27 +36,28 @@ impl StoredCertificate {
             .any(|name| name.eq_ignore_ascii_case(host) || name.strip_prefix("*.").is_some_and(is_below))
     }
 
-    /// Whether it came from an ACME server, and not from a user.
+    /// Returns whether the certificate was issued through ACME.
     fn is_ordered(&self) -> bool {
         self.renewed.is_some()
     }
 
-    /// Whether it needs a successor at this time, in seconds since 1970.
+    /// Returns whether the certificate needs replacing at `now`, in Unix seconds.
     fn is_due(&self, now: i64) -> bool {
         self.renewed.unwrap_or(self.until) <= now
     }
 }
 
-/// An order to place.
+/// A certificate order that is due.
 #[derive(Debug, PartialEq, Eq)]
 pub struct PlaceOrder {
-    /// The hostname.
+    /// Hostname to order the certificate for.
     pub host: String,
-    /// How many orders for the host have failed in a row.
+    /// Number of consecutive failed orders for the hostname.
     pub failures: u32,
 }
 
-/// Returns the changes that keep the resources in step with the hosts and the secrets, and the orders that are due.
+/// Reconciles the [`Certificate`] resources with `hosts` and `stored`. Returns the changes and the orders
+/// that are due.
 pub fn decide(
     state: &State,
     hosts: &[String],
@@ -106,7 +109,8 @@ mod tests {
 
     const SERVER: &str = "https://acme.test";
 
-    /// Lets a leader without any memory decide, and applies its changes. Returns the failures of each due order.
+    /// Runs `decide` as a new leader would and applies the changes. Returns the failure count of each due
+    /// order.
     fn step(state: &mut State, hosts: &[&str], server: &str, now: Timestamp) -> Vec<u32> {
         let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
         let (changes, due) = decide(state, &hosts, &[], server, &mut Ids::new([1; 32]), now);

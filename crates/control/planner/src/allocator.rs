@@ -1,5 +1,4 @@
-//! The allocator hands out numbers: VNIs and subnets to networks, virtual addresses and ports to services,
-//! addresses to tasks, and a small number to each node.
+//! Allocates network VNIs and subnets, service virtual IPs and ports, task addresses, and node indexes.
 
 mod endpoint;
 mod network;
@@ -20,14 +19,14 @@ use gantry_model::task::{Task, TaskState};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Whether a target means a network that the node has by itself: one that all nodes have, or `node/NAME`. The cluster
-/// knows nothing of them, and assigns no addresses in them.
+/// Returns whether `target` is a node-local network: a predefined one or `node/NAME`. The cluster does not
+/// track these networks or assign addresses in them.
 pub fn is_of_node(target: &str) -> bool {
     matches!(target, "host" | "none" | "bridge")
         || target.starts_with(NetworkAttachmentConfig::NODE_LOCAL_PREFIX)
 }
 
-/// Whether a task got its addresses before its service needed one in the network `ingress`.
+/// Returns whether a task was allocated before its service needed an `ingress` address.
 pub fn lacks_ingress_address(state: &State, service: &Service, task: &Task) -> bool {
     let Some(ingress) = state.ingress_network() else { return false };
     task.status.state > TaskState::New
@@ -35,8 +34,7 @@ pub fn lacks_ingress_address(state: &State, service: &Service, task: &Task) -> b
         && !task.networks_attachments.iter().any(|attachment| attachment.network_id == ingress.network.id)
 }
 
-/// Gives the lowest free number to each node without one. The number is the node's place in the mesh's
-/// address plan.
+/// Assigns the lowest free index to each node that has none. The index determines the node's mesh addresses.
 pub fn number_nodes(draft: &mut Draft<'_>) {
     let mut new: Vec<NodeId> =
         draft.state.nodes().iter().filter(|node| node.index == 0).map(|node| node.id.clone()).collect();
@@ -53,13 +51,13 @@ pub fn number_nodes(draft: &mut Draft<'_>) {
     }
 }
 
-/// The networks that the tasks of a service join.
+/// Returns the networks that a service's tasks join.
 pub fn targets(service: &Service) -> &[NetworkAttachmentConfig] {
     let template = &service.spec.task_template.networks;
     if template.is_empty() { service.spec.networks.as_deref().unwrap_or_default() } else { template }
 }
 
-/// The networks that a task joins. Its template may be older than the service's.
+/// Returns the networks that a task joins. The task's template may be older than the service's.
 pub fn joined_by<'t>(service: Option<&'t Service>, task: &'t Task) -> &'t [NetworkAttachmentConfig] {
     match service {
         Some(service) if task.spec.networks.is_empty() => {
@@ -69,19 +67,18 @@ pub fn joined_by<'t>(service: Option<&'t Service>, task: &'t Task) -> &'t [Netwo
     }
 }
 
-/// The cluster network that an attachment names, by id or by name.
+/// Looks up a cluster network by ID or name.
 pub fn network_of<'s>(state: &'s State, target: &str) -> Option<&'s Arc<ClusterNetwork>> {
     state.networks().get(target).or_else(|| state.network_named(target))
 }
 
-/// Whether the nodes lead requests to the tasks of a service: it publishes ports on every node, or has a name at the
-/// front door.
+/// Returns whether nodes forward traffic to the service, through ingress-mode ports or HTTP ingress.
 pub fn is_reached_by_nodes(spec: &ServiceSpec) -> bool {
     spec.ports().iter().any(|port| port.publish_mode == PublishMode::Ingress) || uses_http_ingress(spec)
 }
 
-/// Whether the tasks of a service need an address in the ingress network. A node reaches a container
-/// through any network that gives it its default gateway, so only tasks without such a network need one.
+/// Returns whether a service's tasks need an address on the ingress network. A node can reach a container
+/// through any network that provides its default gateway, so only tasks without one do.
 pub fn needs_ingress_address(state: &State, service: &Service) -> bool {
     let reachable = |config: &NetworkAttachmentConfig| {
         network_of(state, &config.target)

@@ -1,4 +1,4 @@
-//! Amounts of processors, memory and storage, and what a task takes of them.
+//! CPU, memory and storage quantities for tasks, nodes and quotas.
 
 use gantry_model::container::Mount;
 use gantry_model::node::Node;
@@ -6,26 +6,26 @@ use gantry_model::service::TaskSpec;
 use gantry_model::size;
 use std::ops::{Add, AddAssign, Index, Mul, Sub};
 
-/// What a quota limits, besides the number of services.
+/// A resource that a quota can limit, in addition to the service count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource {
-    /// In billionths of a CPU.
+    /// CPU, in billionths of a core.
     Cpu,
-    /// In bytes.
+    /// Memory, in bytes.
     Memory,
-    /// In bytes.
+    /// Storage, in bytes.
     Storage,
 }
 
 impl Resource {
     pub const ALL: [Self; 3] = [Self::Cpu, Self::Memory, Self::Storage];
 
-    /// Its key in the settings of a quota.
+    /// Returns the resource's key in quota settings.
     pub fn key(self) -> &'static str {
         ["cpu", "memory", "storage"][self as usize]
     }
 
-    /// An amount for people: `1.5`, `512MiB`.
+    /// Formats an amount for display, such as `1.5` or `512MiB`.
     pub fn show(self, amount: i128) -> String {
         let units = [(1i128 << 40, "TiB"), (1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
         let (unit, name) = match self {
@@ -36,7 +36,8 @@ impl Resource {
         format!("{}{name}", number.trim_end_matches('0').trim_end_matches('.'))
     }
 
-    /// What a template must say so that its tasks can't take more than they cost; `None` if it does.
+    /// Returns the option that `spec` must set to cap its use of this resource, or `None` if it is already
+    /// capped.
     pub fn missing_limit(self, spec: &TaskSpec) -> Option<String> {
         let limits = spec.resources.limits.as_ref();
         match self {
@@ -51,33 +52,33 @@ impl Resource {
     }
 }
 
-/// An amount of each resource. Clients choose the numbers, so sums need more than 64 bits.
+/// An amount of each resource. Uses 128 bits because sums of client-supplied values can overflow 64.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Amounts([i128; 3]);
 
 impl Amounts {
-    /// Billionths of a CPU, and bytes of memory.
+    /// Creates an amount of CPU and memory, with no storage.
     pub fn new(nano_cpus: i64, memory_bytes: i64) -> Self {
         Self([nano_cpus.into(), memory_bytes.into(), 0])
     }
 
-    /// The amounts that a function gives.
+    /// Creates amounts by calling `amount` for each resource.
     pub fn by(amount: impl Fn(Resource) -> i128) -> Self {
         Self(Resource::ALL.map(amount))
     }
 
-    /// What a node has.
+    /// Returns a node's capacity.
     pub fn of_node(node: &Node) -> Self {
         Self::new(node.description.resources.nano_cpus, node.description.resources.memory_bytes)
     }
 
-    /// What a task reserves on its node. Shares are made of this.
+    /// Returns a task's reservations, which are the basis for fair shares.
     pub fn reserved(spec: &TaskSpec) -> Self {
         spec.reserved().map_or_else(Self::default, |has| Self::new(has.nano_cpus, has.memory_bytes))
     }
 
-    /// What a task counts in a quota: its limits or its reservations, whichever is more. The limits of a function hold for
-    /// each call.
+    /// Returns a task's quota usage: the greater of its limits and its reservations. A function's limits
+    /// count once per concurrent call.
     pub fn cost(spec: &TaskSpec) -> Self {
         let limits = spec.resources.limits.as_ref();
         let one = limits.map_or_else(Self::default, |has| Self::new(has.nano_cpus, has.memory_bytes));
@@ -93,18 +94,18 @@ impl Amounts {
         Self::by(|resource| most[resource].max(capacity[resource]))
     }
 
-    /// Whether nothing is more than in `other`. Who asks for nothing finds it everywhere.
+    /// Returns whether no amount exceeds its counterpart in `other`. Zero always fits.
     pub fn fits(self, other: Self) -> bool {
         Resource::ALL.into_iter().all(|resource| self[resource] <= other[resource].max(0))
     }
 
-    /// An amount as the API has it.
+    /// Returns an amount clamped to the API's non-negative `i64` range.
     pub fn api_value(self, resource: Resource) -> i64 {
         i64::try_from(self[resource].max(0)).unwrap_or(i64::MAX)
     }
 }
 
-/// The volumes to which a task can write.
+/// Returns a task's writable volume mounts.
 fn volumes(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
     let mounts = spec.container_spec.iter().flat_map(|container| &container.mounts);
     mounts.filter(|mount| mount.r#type == "volume" && !mount.read_only)
@@ -114,7 +115,8 @@ fn size_of(mount: &Mount) -> Option<u64> {
     size::parse(mount.volume_options.as_ref()?.driver_config.as_ref()?.options.get("size")?).ok()
 }
 
-/// Other drivers, and file systems that a volume mounts, have limits of their own.
+/// Returns whether a volume is stored on the node's disk. Other drivers and mounted file systems enforce
+/// their own limits.
 fn is_on_own_disk(mount: &Mount) -> bool {
     let driver = mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
     driver.is_none_or(|driver| {

@@ -1,7 +1,7 @@
 //! Deployments of applications, and their releases.
 //!
-//! The API server admits a deployment, and the leader stores it with [`submit`]. From then on [`Deployer`] needs only
-//! the store, so the deployment finishes even if the client and the leader are gone.
+//! The API server admits a deployment, and the leader stores it with [`submit`]. From then on [`Deployer`]
+//! needs only the store, so the deployment finishes even if the client and the leader are gone.
 
 mod deployer;
 pub mod order;
@@ -32,27 +32,27 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How many deployments the status of an application keeps.
+/// Number of deployments kept in an application's status.
 const MAX_DEPLOYMENTS: usize = 4;
 
-/// A deployment that was admitted.
+/// A deployment that has passed admission.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Submission {
     /// The name of the application.
     pub name: String,
-    /// The labels for a new application or release. They decide who may read them.
+    /// Labels for a new application or release. They determine who can read it.
     pub labels: BTreeMap<String, String>,
     /// The application's generation when the client read it.
     pub generation: u64,
-    /// Who submits it.
+    /// The submitting user.
     pub user: String,
-    /// The deployment.
+    /// The desired application spec.
     pub spec: Application,
     /// The release to record, without its number.
     pub release: Option<Release>,
-    /// Decides where its bind mounts are pinned.
+    /// Origin of the deployment, which determines the node that bind mounts are pinned to.
     pub origin: pin::Origin,
-    /// Ids for a new application and a new release.
+    /// IDs for a new application and a new release.
     pub ids: [ResourceId; 2],
 }
 
@@ -61,8 +61,8 @@ pub fn services<'s>(state: &'s State, name: &'s str) -> impl Iterator<Item = &'s
     state.services_of_stack(name)
 }
 
-/// Whether a deployment leaves a service as it is. Unlike [`is_unchanged`], it accepts that `wanted` lacks ownership
-/// labels.
+/// Returns whether a deployment would leave a service unchanged. Unlike [`is_unchanged`], ignores ownership
+/// labels missing from `wanted`.
 pub fn is_up_to_date(state: &State, stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     let mut wanted = wanted.clone();
     for (key, value) in ownership::selected(state, &stored.labels) {
@@ -71,27 +71,27 @@ pub fn is_up_to_date(state: &State, stored: &ServiceSpec, wanted: &ServiceSpec) 
     is_unchanged(stored, &wanted, |target| references::network_id(state, target))
 }
 
-/// Whether a deployment starts a service although its spec is unchanged, because a container has ended or was stopped.
+/// Returns whether a deployment must start an unchanged service because a container exited or was stopped.
 pub fn needs_start(state: &State, service: &Service) -> bool {
     service_state::ServiceState::new(state, service, false).needs_start()
 }
 
-/// Returns the secret key of an application, or an empty one.
+/// Returns an application's secret key, or an empty key if it has none.
 pub fn secret_key(state: &State, name: &str) -> SecretKey {
     match state.resources().get::<Application>(name) {
         Some(application) => application.spec.secret_key.clone(),
-        // Without a service, nothing says who may have the key.
+        // Without a service, there are no labels to authorize access to the key.
         None if services(state, name).next().is_none() => SecretKey::default(),
         None => SecretKey(upgrade::secret_key(state, name)),
     }
 }
 
-/// Returns the changes that start a deployment. Its generation is the next one.
+/// Returns the changes that start a deployment with the next generation number.
 ///
 /// # Errors
 ///
-/// Fails with [`ValidationError::OutOfSequence`] if another deployment is running, or was submitted since the client
-/// read the application. Fails too if its bind mounts cannot be pinned.
+/// Returns [`ValidationError::OutOfSequence`] if another deployment is running or was submitted since the
+/// client read the application, and [`ValidationError::Precondition`] if bind mounts cannot be pinned.
 pub fn submit(
     state: &State,
     submission: &Submission,

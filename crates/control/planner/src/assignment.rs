@@ -1,5 +1,4 @@
-//! An assignment is everything that one node needs to know: its tasks, the secrets and configs that they use,
-//! and their networks.
+//! Node assignments: a node's tasks, along with the secrets, configs and networks that they use.
 
 mod http_ingress;
 mod mesh;
@@ -29,53 +28,54 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use volume_moves::VolumeMoves;
 
-/// Everything that one node needs to know.
+/// The part of the cluster state that is sent to one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Assignment {
-    /// The node's tasks, including ended ones: their containers stay for as long as the task is in the
-    /// history. The agent removes containers whose task is not in this list.
+    /// The node's tasks, including terminated ones, whose containers are kept while the task remains in the
+    /// history. The agent removes containers whose task is not listed.
     pub tasks: Vec<Shared<Task>>,
-    /// The secrets that are used by tasks which have not ended, and the certificates of the front door.
+    /// Secrets used by non-terminal tasks, plus the HTTP ingress certificates.
     pub secrets: Vec<Shared<Secret>>,
-    /// The configs that are used by these tasks, and what the front door answers to ACME servers.
+    /// Configs used by non-terminal tasks, plus ACME challenge responses.
     pub configs: Vec<Shared<Config>>,
-    /// The cluster's networks; `None` while the node's address is not known.
+    /// Overlay network state, or `None` until the node's address is known.
     pub overlay: Option<OverlayState>,
-    /// The networks that the node itself makes for its tasks.
+    /// Node-local networks that the node creates for its tasks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<Network>,
-    /// The services to which the node's router leads requests.
+    /// Services that the node's reverse proxy routes to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub front: Vec<Shared<HttpIngressService>>,
-    /// Who may do what.
+    /// Access control records.
     #[serde(skip_serializing_if = "RbacRecords::is_empty")]
     pub rights: RbacRecords,
-    /// The moves of volumes from and to the node.
+    /// Volume moves in which the node is the source or target.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volume_moves: Vec<MoveAssignment>,
 }
 
 impl Assignment {
-    /// All tasks of which the node may have a container.
+    /// Returns the IDs of all tasks that may have a container on the node.
     pub fn task_ids(&self) -> impl Iterator<Item = TaskId> + '_ {
         self.tasks.iter().map(|task| task.id.clone())
     }
 }
 
-/// The assignment of a node, made from a state alone.
+/// Computes a node's assignment from scratch.
 pub fn assignment(state: &State, node: &NodeId) -> Assignment {
     Assigner::new(Arc::new(state.clone())).assignment(node)
 }
 
-/// The services of the front door, as the routers of all nodes see them.
+/// Returns the HTTP ingress services that are sent to every reverse proxy.
 pub fn http_ingress_services(state: &State) -> Vec<Shared<HttpIngressService>> {
     http_ingress::whole(state).into_values().collect()
 }
 
-/// Makes the assignments of many nodes. Common parts are made once, and updated with the differences between
-/// two states. For most changes, the assigner also knows which nodes they do not concern, without making
-/// those nodes' assignments.
+/// Incremental builder of assignments for many nodes.
+///
+/// Shared parts are built once and updated from state diffs. For most changes, the affected nodes are
+/// identified without building any assignment.
 #[derive(Debug)]
 pub struct Assigner {
     state: Arc<State>,
@@ -86,19 +86,19 @@ pub struct Assigner {
     http_ingress_revision: u64,
     rbac: RbacRecords,
     volume_moves: VolumeMoves,
-    /// The networks of each node's tasks, with the index at which these tasks last changed.
+    /// Networks used by each node's tasks, with the log index at which those tasks last changed.
     joined: HashMap<NodeId, (u64, BTreeSet<NetworkId>)>,
     revisions: u64,
 }
 
-/// A network as its nodes see it.
+/// A cached overlay network, shared between assignments.
 #[derive(Debug)]
 struct SharedNetwork {
     revision: u64,
     network: Option<Shared<OverlayNetwork>>,
 }
 
-/// Identifies an assignment: as long as a node's revision stays the same, so does its assignment.
+/// An assignment version. A node's assignment is unchanged as long as its revision is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Revision {
     tasks: u64,
@@ -114,14 +114,14 @@ pub struct Revision {
 /// The nodes whose assignments may have changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AffectedNodes {
-    /// Any node.
+    /// Every node.
     All,
-    /// Only these.
+    /// Only the listed nodes.
     Nodes(BTreeSet<NodeId>),
 }
 
 impl Assigner {
-    /// An assigner for the nodes of this state.
+    /// Creates an assigner for `state`.
     pub fn new(state: Arc<State>) -> Self {
         let ingress = mesh::ingress(&state).map(Shared::from);
         Self {
@@ -138,12 +138,12 @@ impl Assigner {
         }
     }
 
-    /// The state that the assignments are made from.
+    /// Returns the state from which assignments are built.
     pub fn state(&self) -> &Arc<State> {
         &self.state
     }
 
-    /// Moves on to a newer state. Returns the nodes whose last [`Assigner::revision`] may be outdated by that.
+    /// Advances to a newer state and returns the nodes whose [`Assigner::revision`] may have changed.
     pub fn advance(&mut self, state: &Arc<State>) -> AffectedNodes {
         let mut nodes = BTreeSet::new();
         if state.index() <= self.state.index() {
@@ -190,7 +190,7 @@ impl Assigner {
         AffectedNodes::Nodes(nodes)
     }
 
-    /// Returns the networks that have changed.
+    /// Updates the cached networks and returns those that changed.
     fn follow_networks(&mut self, state: &State) -> BTreeSet<NetworkId> {
         let mut changed = BTreeSet::new();
         let changes = network::Changes::between(&self.state, state);
@@ -210,7 +210,7 @@ impl Assigner {
         changed
     }
 
-    /// The revision of the node's present assignment.
+    /// Returns the revision of a node's current assignment.
     pub fn revision(&mut self, node: &NodeId) -> Revision {
         let tasks = self.state.indexes.by_node.get(node.as_str()).map_or(0, |tasks| tasks.touched);
         if self.joined.get(node).is_none_or(|(touched, _)| *touched != tasks) {
@@ -231,7 +231,7 @@ impl Assigner {
         }
     }
 
-    /// The present assignment of a node.
+    /// Builds a node's current assignment.
     pub fn assignment(&mut self, node: &NodeId) -> Assignment {
         let placed = self.state.tasks_of_node(node).filter(|task| task.status.state != TaskState::Orphaned);
         let mut tasks: Vec<Shared<Task>> = placed.map(|task| Arc::clone(task).into()).collect();
@@ -276,7 +276,7 @@ impl Assigner {
         Some(OverlayState { node_id: node.clone(), node_address, networks, ingress: self.ingress.clone() })
     }
 
-    /// A network as its nodes see it. It is made on the first request.
+    /// Returns the cached network, building it on first use.
     fn shared(&mut self, id: &NetworkId) -> &SharedNetwork {
         let state = &self.state;
         self.networks.entry(id.clone()).or_insert_with(|| {
@@ -286,17 +286,17 @@ impl Assigner {
     }
 }
 
-/// A network as the nodes see it, made from a state alone.
+/// Builds an overlay network from scratch.
 fn seen(state: &State, id: &NetworkId) -> Option<Shared<OverlayNetwork>> {
     state.network(id).and_then(|network| network::whole(state, network)).map(Shared::from)
 }
 
-/// Whether a network was removed. The networks that each node has by itself never are.
+/// Returns whether a cluster network was removed. Always false for node-local networks.
 fn is_gone(state: &State, id: &NetworkId) -> bool {
     !is_of_node(id.as_str()) && state.network(id).is_none()
 }
 
-/// The networks of the tasks that have not ended.
+/// Returns the networks of the non-terminal tasks.
 fn networks_of<'t>(tasks: impl Iterator<Item = &'t Task>) -> BTreeSet<NetworkId> {
     tasks
         .filter(|task| !task.status.state.is_terminal())

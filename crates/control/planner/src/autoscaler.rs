@@ -1,8 +1,8 @@
-//! The scaler: how many tasks a service needs for what is asked of it. Pure: a mind remembers what it saw, and a
-//! decision follows from that and the time.
+//! Computes a service's replica count from its load. Decisions depend only on recorded observations and the
+//! time passed in.
 //!
-//! The policy stands in labels of the service, so every client can write it. The user's own number is the one to begin
-//! with, and stays as it is.
+//! The policy is stored in service labels, so any Docker client can set it. The spec's replica count is the
+//! initial value and is never modified.
 
 mod policy;
 
@@ -17,32 +17,32 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 use std::time::Duration;
 
-/// The span for which the policy's speeds hold.
+/// Window for the policy's scaling rate limits.
 const MINUTE: Duration = Duration::from_secs(60);
-/// Tasks may use so much more processor time or memory than their share before there are more of them.
+/// Fraction of one task's CPU or memory target by which usage may overshoot without scaling up.
 const TOLERANCE: f64 = 0.1;
 
-/// What the managers know of a service now. `E` is the error of fetching its custom metric.
+/// The current load of a service. `E` is the error type for fetching its custom metric.
 #[derive(Debug)]
 pub struct Observation<'s, E> {
-    /// The reports of the nodes with their times.
+    /// Latest load report from each node, with its timestamp.
     pub loads: &'s [(NodeId, Timestamp, ServiceLoad)],
-    /// The user's figure, if the policy names one, or why it is not known.
+    /// Result of fetching the custom metric, if the policy has one.
     pub metric: Option<&'s Result<f64, E>>,
-    /// Whether all nodes have reported. Otherwise nothing is removed.
+    /// Whether all nodes have reported. If not, the service is not scaled down.
     pub is_whole: bool,
 }
 
-/// What a node has reported, and what follows from its report before.
+/// A node's load report, with rates derived from the previous report.
 #[derive(Debug, Default)]
 struct Report {
     at: Timestamp,
     load: ServiceLoad,
     at_once: f64,
     rate: f64,
-    /// Processors in use, in this report and the one before.
+    /// CPUs in use in this report and the previous one.
     cpus: [f64; 2],
-    /// Whether somebody has connected to a task.
+    /// Whether a task received a connection.
     is_called: bool,
 }
 
@@ -51,14 +51,14 @@ impl Report {
         Self { at, load: load.clone(), at_once: load.at_once as f64, ..Self::default() }
     }
 
-    /// The next report of the same node.
+    /// Derives rates from the same node's next report.
     fn next(&self, at: Timestamp, load: &ServiceLoad) -> Self {
         let (old, seconds) = (&self.load, since(self.at, at).as_secs_f64().max(0.001));
         let before = |task: &TaskUsage| old.tasks.iter().find(|old| old.task == task.task);
-        // A new router begins at zero.
+        // Counters reset when the reverse proxy restarts.
         let answers = load.answers.saturating_sub(old.answers) as f64;
         let busy = (load.seconds - old.seconds).max(0.0) / seconds;
-        // A new task counts from its second report on.
+        // A new task has no baseline until its second report.
         let used = |task: &TaskUsage| Some((task.processor - before(task)?.processor).max(0.0));
         let called = |task: &TaskUsage| {
             task.traffic.is_called_since(before(task).map(|old| old.traffic).unwrap_or_default())
@@ -74,21 +74,21 @@ impl Report {
     }
 }
 
-/// What was seen of one service.
+/// Autoscaling history for one service.
 #[derive(Debug, Default)]
 pub struct Autoscaler {
     /// The last report of each node.
     seen: BTreeMap<NodeId, Report>,
-    /// How many tasks were needed at each moment of the calm time.
+    /// Required replica counts over the scale-down delay.
     needed: VecDeque<(Timestamp, u64)>,
-    /// How many there were at each moment of the last minute.
+    /// Actual replica counts over the last minute.
     present: VecDeque<(Timestamp, u64)>,
     busy: Option<Timestamp>,
-    /// When it saw the service first. A new leader knows nothing of the time before.
+    /// Time of the first observation. A new leader starts without history.
     begun: Option<Timestamp>,
 }
 
-/// What is asked of a service on all nodes.
+/// A service's load, summed over all nodes.
 #[derive(Debug, Default, PartialEq)]
 struct Demand {
     waiting: u64,
@@ -100,7 +100,7 @@ struct Demand {
 }
 
 impl Autoscaler {
-    /// Decides how many tasks a service needs. `None`: it stays as it is.
+    /// Returns the service's new scale, or `None` to leave it unchanged.
     pub fn decide(
         &mut self,
         service: &Service,
@@ -130,20 +130,20 @@ impl Autoscaler {
         let least = policy.min.max(window.map_or(0, |window| window.min));
         let mut wanted = lately.clamp(least.max(1), policy.max);
         let mut reason =
-            if lately > needed { format!("{lately} were needed lately, now {needed}") } else { cause };
+            if lately > needed { format!("{lately} needed recently, {needed} now") } else { cause };
         if let Some(window) = window.filter(|window| window.min == wanted && lately < wanted) {
-            reason = format!("the schedule says {}", window.text);
+            reason = format!("schedule {} is active", window.text);
         } else if least == 0 && !is_busy && (present == 0 || since(busy, now) >= policy.idle) {
             wanted = 0;
-            reason = format!("no request for {}", duration::human(policy.idle));
+            reason = format!("no requests for {}", duration::human(policy.idle));
         } else if present == 0 && is_busy {
-            reason = format!("a request came, {reason}");
+            reason = format!("request received, {reason}");
         }
         let wanted = self.within_speed(wanted, policy);
         let trouble = seen.metric.and_then(|metric| metric.as_ref().err());
         if let Some(trouble) = trouble.filter(|_| wanted <= present) {
-            // People must learn why nothing changes, but only once.
-            let reason = format!("it stays as it is, because its metric is not known: {trouble}");
+            // Report once why scaling is suspended.
+            let reason = format!("not scaling because the metric is unavailable: {trouble}");
             let is_said = service.scale.as_ref().is_some_and(|scale| scale.is_metric_unknown);
             return (!is_said).then(|| Scale {
                 replicas: present,
@@ -162,7 +162,7 @@ impl Autoscaler {
         Some(Scale { replicas: wanted, reason, is_metric_unknown: false, since: Some(now.into()) })
     }
 
-    /// As near to a number as the policy's speeds allow.
+    /// Clamps `wanted` to the policy's scaling rate limits.
     fn within_speed(&self, wanted: u64, policy: &Policy) -> u64 {
         let lately = || self.present.iter().map(|(_, present)| *present);
         let most = policy.up.zip(lately().min()).map_or(u64::MAX, |(up, from)| from.saturating_add(up));
@@ -170,7 +170,7 @@ impl Autoscaler {
         wanted.min(most).max(least.min(policy.max))
     }
 
-    /// What the nodes' last reports say together.
+    /// Aggregates the latest reports from all nodes.
     fn demand(&mut self, loads: &[(NodeId, Timestamp, ServiceLoad)]) -> Demand {
         self.seen.retain(|node, _| loads.iter().any(|(other, ..)| other == node));
         let mut demand = Demand::default();
@@ -183,7 +183,7 @@ impl Autoscaler {
             demand.waiting += load.waiting;
             demand.at_once += report.at_once;
             demand.rate += report.rate;
-            // Programs need more while they start. That is no reason for more of them.
+            // Take the lower of two samples so that a startup CPU spike does not trigger scaling.
             demand.cpus += report.cpus[0].min(report.cpus[1]);
             demand.memory += load.tasks.iter().map(|task| task.memory).sum::<u64>();
             demand.is_called |= report.is_called || load.tasks.iter().any(|task| task.connections > 0);
@@ -199,7 +199,7 @@ impl Demand {
     }
 }
 
-/// Remembers a number for a span.
+/// Appends a sample and drops those older than `span`.
 fn remember(numbers: &mut VecDeque<(Timestamp, u64)>, number: (Timestamp, u64), span: Duration) {
     numbers.push_back(number);
     while numbers.front().is_some_and(|(then, _)| since(*then, number.0) > span) {
@@ -211,36 +211,36 @@ fn since(then: Timestamp, now: Timestamp) -> Duration {
     Duration::try_from(now.duration_since(then)).unwrap_or_default()
 }
 
-/// How many tasks are needed, and why.
+/// Returns the required replica count and the reason for it.
 fn needed(service: &Service, policy: &Policy, demand: &Demand, figure: Option<f64>) -> (u64, String) {
     let each = policy.each;
     let tasks = |amount: f64, each: f64| (amount / each).ceil() as u64;
     let used = |amount: f64, each: f64| (amount / each - TOLERANCE).ceil() as u64;
     let by_count = each.at_once.map(|each| {
         let amount = demand.at_once + demand.waiting as f64;
-        (tasks(amount, each), format!("{amount:.0} requests at once, {each} for each task"))
+        (tasks(amount, each), format!("concurrent requests: {amount:.0}, target {each} per task"))
     });
     let by_rate = each.rate.map(|each| {
-        (tasks(demand.rate, each), format!("{:.0} requests in a second, {each} for each task", demand.rate))
+        (tasks(demand.rate, each), format!("{:.0} requests/s, target {each} per task", demand.rate))
     });
     let by_processor = each.cpu.map(|each| {
         let amount = demand.cpus;
-        (used(amount, each), format!("{amount:.2} processors in use, {each:.2} for each task"))
+        (used(amount, each), format!("{amount:.2} CPUs in use, target {each:.2} per task"))
     });
     let by_memory = each.memory.map(|each| {
         let [all, own] = [demand.memory as f64, each].map(|bytes| bytes / f64::from(1 << 20));
-        let reason = format!("{all:.0} MiB of memory in use, {own:.0} for each task");
+        let reason = format!("{all:.0} MiB of memory in use, target {own:.0} MiB per task");
         (used(demand.memory as f64, each), reason)
     });
     let by_metric = each.metric.zip(figure).map(|(each, figure)| {
-        (tasks(figure.max(0.0), each), format!("the metric is {}, {each} for each task", figure.max(0.0)))
+        (tasks(figure.max(0.0), each), format!("metric is {}, target {each} per task", figure.max(0.0)))
     });
     let all = [by_count, by_rate, by_processor, by_memory, by_metric];
     let most = all.into_iter().flatten().max_by_key(|(tasks, _)| *tasks);
-    // Without a measure, it has the user's number of tasks or none.
+    // Without a target, the service switches between its configured replica count and zero.
     most.unwrap_or_else(|| match service.spec.mode {
         ServiceMode::Replicated { replicas } => {
-            (replicas.max(1), format!("{} are configured", replicas.max(1)))
+            (replicas.max(1), format!("configured replica count is {}", replicas.max(1)))
         }
         _ => (1, String::new()),
     })
@@ -311,10 +311,10 @@ mod tests {
         assert_eq!(decide(&mut mind, 2, 0, 1, 0, true), None);
         assert_eq!(decide(&mut mind, 2, 9, 0, 0, true), None);
         assert_eq!(decide(&mut mind, 2, 12, 0, 0, false), None, "a node is silent");
-        assert_eq!(decide(&mut mind, 2, 13, 0, 0, true), Some((0, "no request for 10 seconds".to_owned())));
+        assert_eq!(decide(&mut mind, 2, 13, 0, 0, true), Some((0, "no requests for 10 seconds".to_owned())));
         assert_eq!(decide(&mut mind, 0, 14, 0, 0, true), None);
         let woken = decide(&mut mind, 0, 15, 0, 1, false).expect("it is woken");
-        assert!(woken.0 == 2 && woken.1.contains("a request came"), "{woken:?}");
+        assert!(woken.0 == 2 && woken.1.contains("request received"), "{woken:?}");
     }
 
     #[test]
@@ -341,13 +341,10 @@ mod tests {
         };
         assert_eq!(mind.decide(&service, &policy(&service), whole(&load(0, 1000)), at(0)), None);
         let scale = mind.decide(&service, &policy(&service), whole(&load(5, 2000)), at(5)).expect("a change");
-        assert_eq!(
-            (scale.replicas, scale.reason.as_str()),
-            (4, "200 requests in a second, 50 for each task")
-        );
+        assert_eq!((scale.replicas, scale.reason.as_str()), (4, "200 requests/s, target 50 per task"));
     }
 
-    /// Decides once after the other, and returns the number of tasks and the last reason.
+    /// Runs one decision per sample. Returns the replica counts and the last reason.
     fn play(labels: &[(&str, &str)], moments: &[(i64, Result<f64, String>)]) -> (Vec<u64>, String) {
         let (mut mind, mut stored) = (Autoscaler::default(), Scale { replicas: 1, ..Scale::default() });
         let mut numbers = Vec::new();
@@ -378,7 +375,7 @@ mod tests {
     fn an_unknown_metric_is_reported_once() {
         let labels = [("max", "9"), ("metric", "http://a/"), ("metric-each", "10")];
         let (_, reason) = play(&labels, &[(0, Err("first".to_owned())), (5, Err("second".to_owned()))]);
-        assert_eq!(reason, "it stays as it is, because its metric is not known: first");
+        assert_eq!(reason, "not scaling because the metric is unavailable: first");
     }
 
     #[test]
@@ -420,9 +417,12 @@ mod tests {
         assert_eq!(decide(10, [105.0, 12.2], 50 << 20), None, "a little more than its share is no reason");
         assert_eq!(decide(20, [115.0, 22.2], 50 << 20), None, "perhaps they only start");
         let more = decide(30, [125.0, 32.2], 50 << 20).expect("a change");
-        assert_eq!((more.replicas, more.reason.as_str()), (4, "2.00 processors in use, 0.50 for each task"));
+        assert_eq!((more.replicas, more.reason.as_str()), (4, "2.00 CPUs in use, target 0.50 per task"));
         let more = decide(40, [125.0, 32.2], 250 << 20).expect("a change");
-        assert_eq!((more.replicas, more.reason.as_str()), (5, "500 MiB of memory in use, 100 for each task"));
+        assert_eq!(
+            (more.replicas, more.reason.as_str()),
+            (5, "500 MiB of memory in use, target 100 MiB per task")
+        );
     }
 
     #[test]
@@ -438,7 +438,7 @@ mod tests {
             scale.map_or(4, |scale| scale.replicas)
         };
         decide(0, [(0, 0), (0, 0)]);
-        // Each node answers 20 requests in a second, and they report in turn.
+        // Each node serves 20 requests per second, and their reports alternate.
         assert_eq!(decide(5, [(5, 100), (5, 100)]), 4);
         assert_eq!(decide(8, [(10, 200), (5, 100)]), 4);
         assert_eq!(decide(10, [(10, 200), (10, 200)]), 4);

@@ -1,8 +1,8 @@
-//! Changes: the entries of the Raft log, and the reasons why the store may refuse one.
+//! Raft log entries and the reasons that the store can reject them.
 //!
-//! A batch of changes is applied as a whole or not at all. Two kinds of change name no version, because their
-//! field has exactly one writer and only moves forward: an agent's [`Change::Status`] and the planner's
-//! [`Change::Desire`]. So a plan and the reports of ten thousand agents never conflict.
+//! A batch of changes is applied atomically. An agent's [`Change::Status`] and the planner's
+//! [`Change::Desire`] carry no version, because each updates a monotonic field with a single writer. Plans
+//! therefore never conflict with agent status reports.
 
 use crate::object::{Object, ObjectRef};
 use gantry_model::id::TaskId;
@@ -13,32 +13,31 @@ use serde::{Deserialize, Serialize};
 /// One change to the store.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Change {
-    /// Creates or replaces an object. The store sets its version and its times.
+    /// Creates or replaces an object. The store sets its version and timestamps.
     Put {
         /// The new object.
         object: Object,
-        /// The condition on the present object.
+        /// Precondition on the stored object.
         expect: Precondition,
     },
     /// Deletes an object.
     Delete {
         /// The object to delete.
         object: ObjectRef,
-        /// The condition on the present object.
+        /// Precondition on the stored object.
         expect: Precondition,
     },
-    /// A task's observed status. Ignored if the task is gone, or if the status would move its state
-    /// backwards.
+    /// Sets a task's observed status. Ignored if the task no longer exists or its state would move backward.
     Status {
-        /// The task.
+        /// The task to update.
         task: TaskId,
         /// The observed status.
         status: TaskStatus,
     },
-    /// The state that the managers want for a task. Ignored if the task is gone, or if its desired state is
-    /// already the same or later.
+    /// Advances a task's desired state. Ignored if the task no longer exists or its desired state is already
+    /// the same or later.
     Desire {
-        /// The task.
+        /// The task to update.
         task: TaskId,
         /// The desired state.
         state: TaskState,
@@ -51,13 +50,13 @@ impl Change {
         Self::Put { object, expect: Precondition::Absent }
     }
 
-    /// Replaces an object that must still have the version that `object` carries (the one that was read).
+    /// Replaces an object, provided that the stored version still matches the version in `object`.
     pub fn replace(object: Object) -> Self {
         let expect = Precondition::At(object.version());
         Self::Put { object, expect }
     }
 
-    /// Creates a resource that has no version yet, and replaces one that has.
+    /// Creates the resource if it has no version yet, and replaces it otherwise.
     pub fn write(resource: gantry_resources::RawResource) -> Self {
         if resource.metadata.version.index == 0 {
             Self::create(resource.into())
@@ -66,21 +65,21 @@ impl Change {
         }
     }
 
-    /// Creates or replaces an object, whatever the store has.
+    /// Creates or replaces an object unconditionally.
     pub fn force(object: Object) -> Self {
         Self::Put { object, expect: Precondition::Any }
     }
 
-    /// Deletes an object. It is not an error if there is none.
+    /// Deletes an object if it exists.
     pub fn delete(object: ObjectRef) -> Self {
         Self::Delete { object, expect: Precondition::Any }
     }
 }
 
-/// What the store must contain so that a change can be applied.
+/// A condition that the stored object must meet for a change to apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Precondition {
-    /// Anything, or nothing.
+    /// No condition.
     Any,
     /// The object must not exist.
     Absent,
@@ -88,49 +87,49 @@ pub enum Precondition {
     At(Version),
 }
 
-/// A batch was refused. The state has not changed.
+/// The error for a rejected batch. The state is left unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-#[error("change {which} refused")]
+#[error("change {which} rejected")]
 pub struct RejectedBatch {
-    /// Place of the refused change in the batch.
+    /// Index of the rejected change in the batch.
     pub which: usize,
-    /// The reason.
+    /// The reason for the rejection.
     #[source]
     #[serde(rename = "why")]
     pub reason: ChangeError,
 }
 
-/// Why a change was refused.
+/// The reason that a change was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ChangeError {
-    /// The object was to be created, but exists already.
+    /// The object to create already exists.
     #[error("{0} already exists")]
     Exists(ObjectRef),
-    /// The object was to be replaced or deleted, but does not exist.
+    /// The object to replace or delete does not exist.
     #[error("{0} does not exist")]
     Missing(ObjectRef),
-    /// Someone else changed the object since it was read (Docker: "update out of sequence").
+    /// The object was modified since it was read.
     #[error("update out of sequence")]
     OutOfSequence(ObjectRef),
     /// Another object already has the name.
     #[error("{}", name_conflict(kind, name))]
     NameConflict {
-        /// `service`, `network`, `secret`, `config`.
+        /// Object kind: `service`, `network`, `secret` or `config`.
         kind: String,
-        /// The name.
+        /// The conflicting name.
         name: String,
     },
-    /// Another service already has a port that this one requests.
+    /// Another service already publishes a requested port.
     #[error("port '{port}' is already in use by service '{service}'")]
     PortConflict {
-        /// The port.
+        /// The conflicting port.
         port: u16,
         /// Name of the other service.
         service: String,
     },
 }
 
-/// Docker has three wordings for this.
+/// Formats a name conflict in Docker's wording, which differs by object kind.
 pub(crate) fn name_conflict(kind: &str, name: &str) -> String {
     match kind {
         "network" => format!("network with name {name} already exists"),

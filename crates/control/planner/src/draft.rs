@@ -1,8 +1,7 @@
-//! A draft is the state as it will be after the plan so far has been applied.
+//! The working copy of the state that a planning pass modifies.
 //!
-//! The modules of the planner read and write it one after the other. The proposal is the difference to the
-//! state at the start of the plan. So a task that is created and gets its addresses and its node in one plan
-//! is one change.
+//! Planner stages edit the draft in turn, and the resulting plan is its diff against the initial state. A
+//! task that is created, allocated and scheduled in one pass therefore produces a single change.
 
 use crate::change::Change;
 use crate::ids::Ids;
@@ -26,14 +25,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// With so many edits, or so many bytes of tasks for runs, a plan leaves the rest of the jobs' work to the next one. Midnight must
-/// not be a single entry of the log.
+/// Edit count and bytes of job tasks at which remaining job work is deferred to the next plan. This keeps
+/// jobs that are all due at midnight from forming one huge log entry.
 const PLAN_SIZE_LIMITS: (usize, usize) = (1000, 2 << 20);
 
-/// What the leader has to do next.
+/// The result of a planning pass.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Plan {
-    /// The changes to propose in one batch. If there are none, nothing is left to do.
+    /// Changes to propose as one batch. Empty if the state has converged.
     pub changes: Vec<Change>,
     /// When to plan again even if nothing changes.
     pub wake_at: Option<Timestamp>,
@@ -46,20 +45,20 @@ pub struct Draft<'p> {
     pub state: State,
     /// The time of the plan.
     pub now: Time,
-    /// The same time, with the lowest index that the plan can get in the log.
+    /// The plan's time and the lowest log index that it can be committed at.
     moment: LogStamp,
-    /// Ids for new objects.
+    /// ID generator for new objects.
     pub ids: &'p mut Ids,
     wake_at: Option<Timestamp>,
     edits: usize,
     bytes: usize,
     blocked: HashMap<ServiceId, Unallocated>,
-    /// The service whose tasks were created last, and the template that they share.
+    /// The most recently used task template, with its service ID and spec version.
     template: Option<(ServiceId, u64, Shared<TaskSpec>)>,
 }
 
 impl<'p> Draft<'p> {
-    /// A draft without changes.
+    /// Creates a draft with no changes.
     pub fn new(base: &'p State, now: Timestamp, ids: &'p mut Ids) -> Self {
         Self {
             base,
@@ -75,45 +74,45 @@ impl<'p> Draft<'p> {
         }
     }
 
-    /// Number of edits so far.
+    /// Returns the number of edits so far.
     pub fn edits(&self) -> usize {
         self.edits
     }
 
-    /// Whether the plan is large enough.
+    /// Returns whether the plan has reached its size limit.
     pub fn is_full(&self) -> bool {
         self.edits >= PLAN_SIZE_LIMITS.0 || self.bytes >= PLAN_SIZE_LIMITS.1
     }
 
-    /// Creates a task of a run, and counts its size.
+    /// Creates a job task and counts it toward the plan's size limit.
     pub fn put_work(&mut self, task: Task) {
         self.bytes += serde_json::to_vec(&task).map_or(0, |json| json.len());
         self.put_task(task);
     }
 
-    /// Records that the tasks of a service have to wait, and the reason.
+    /// Records why a service's tasks cannot be allocated.
     pub fn block(&mut self, service: &ServiceId, reason: Unallocated) {
         self.blocked.insert(service.clone(), reason);
     }
 
-    /// The reason why the tasks of a service have to wait, if there is one.
+    /// Returns why a service's tasks cannot be allocated, if they are blocked.
     pub fn blocked(&self, service: &ServiceId) -> Option<&Unallocated> {
         self.blocked.get(service)
     }
 
-    /// Asks for another plan at this time or earlier.
+    /// Requests another planning pass no later than `at`.
     pub fn wake(&mut self, at: Time) {
         let at = at.timestamp();
         self.wake_at = Some(self.wake_at.map_or(at, |old| old.min(at)));
     }
 
-    /// Removes and returns the wake-up time, so that the caller learns what one module asks for.
+    /// Takes the requested wakeup time, so that the caller can attribute it to one stage.
     pub fn take_wake(&mut self) -> Option<Timestamp> {
         self.wake_at.take()
     }
 
-    /// Whether a span has passed since a time. If not, the next plan is made when it has. Without a time it
-    /// counts as passed.
+    /// Returns whether `span` has elapsed since `since`, and schedules a wakeup if not. `None` counts as
+    /// elapsed.
     pub fn passed(&mut self, since: Option<Time>, span: Duration) -> bool {
         let Some(end) = since.map(|since| since.after(span)) else { return true };
         if end > self.now {
@@ -122,7 +121,7 @@ impl<'p> Draft<'p> {
         end <= self.now
     }
 
-    /// The template of a service's new tasks. They all share it.
+    /// Returns the template shared by a service's new tasks.
     pub fn template(&mut self, service: &Service) -> Shared<TaskSpec> {
         if let Some((id, version, template)) = &self.template
             && (id, *version) == (&service.id, service.spec_version)
@@ -134,20 +133,20 @@ impl<'p> Draft<'p> {
         template
     }
 
-    /// Creates a task or changes one that has no node yet.
+    /// Creates a task or updates an unscheduled one.
     pub fn put_task(&mut self, task: Task) {
         self.put(Object::Task(Box::new(task)));
     }
 
-    /// Assigns a node to a waiting task, and addresses if it has none.
+    /// Assigns a pending task to a node, along with addresses if it has none.
     pub fn place(&mut self, task: Handle, node: &NodeId, attachments: Vec<NetworkAttachment>, message: &str) {
         self.edits += 1;
         let placement = Placement { node, attachments, now: self.now, message };
         self.state.place(self.moment.index, task, placement);
     }
 
-    /// Moves the desired state of a task forward. A task without a node that is no longer wanted is deleted,
-    /// because no agent knows it.
+    /// Advances a task's desired state. An unscheduled task is deleted instead of stopped, because no agent
+    /// has seen it.
     pub fn desire(&mut self, task: &Task, state: TaskState) {
         let unplaced = task.status.state < TaskState::Assigned;
         if unplaced && state > TaskState::Complete {
@@ -172,34 +171,34 @@ impl<'p> Draft<'p> {
         self.state.observe(&self.moment, task, &status);
     }
 
-    /// Changes a service.
+    /// Updates a service.
     pub fn put_service(&mut self, service: Service) {
         self.put(Object::Service(Box::new(service)));
     }
 
-    /// Creates or changes the record or the move of a volume.
+    /// Creates or updates a volume or volume move resource.
     pub fn put_volume(&mut self, record: RawResource) {
         self.put(record.into());
     }
 
-    /// Changes a network.
+    /// Updates a network.
     pub fn put_network(&mut self, network: ClusterNetwork) {
         self.put(Object::Network(Box::new(network)));
     }
 
-    /// Changes a node.
+    /// Updates a node.
     pub fn put_node(&mut self, node: Node) {
         self.put(Object::Node(Box::new(node)));
     }
 
-    /// Creates or changes the record of a job, unless it is so already.
+    /// Writes a job record unless it is unchanged.
     pub fn put_job(&mut self, job: JobRecord) {
         if self.state.jobs.get(job.key()).is_none_or(|old| **old != job) {
             self.put(Object::Job(Box::new(job)));
         }
     }
 
-    /// Creates or changes a run, unless it is so already.
+    /// Writes a run unless it is unchanged.
     pub fn put_run(&mut self, run: Run) {
         if self.state.run(&run.id).is_none_or(|old| **old != run) {
             self.put(Object::Run(Box::new(run)));
@@ -217,8 +216,8 @@ impl<'p> Draft<'p> {
         self.state.insert(self.moment.index, object);
     }
 
-    /// The difference to the state at the start of the plan. Deletions come first, because they make room for
-    /// new objects.
+    /// Converts the draft into a plan by diffing it against the initial state. Task deletions come first
+    /// because they free resources for new objects.
     pub fn finish(self) -> Plan {
         let (mut gone, mut changes, mut created) = (Vec::new(), Vec::new(), Vec::new());
         changed(&self.base.nodes, &self.state.nodes, &mut changes, Object::Node);
@@ -242,7 +241,7 @@ impl<'p> Draft<'p> {
             }
             created.extend(new.filter(|_| kept.is_none()).cloned());
         });
-        // Without the draft, these are the only references to the new tasks, so they need not be copied.
+        // Dropping the draft leaves `created` as the sole owner of the new tasks, which avoids cloning them.
         drop(self.state);
         let created = created.into_iter().map(Arc::unwrap_or_clone);
         changes.extend(created.map(|task| Change::create(Object::Task(Box::new(task)))));
@@ -253,7 +252,7 @@ impl<'p> Draft<'p> {
     }
 }
 
-/// A task of a service that has neither a slot nor a goal yet.
+/// Builds a service task with no slot or desired state yet.
 pub fn new_task(draft: &mut Draft<'_>, service: &Service) -> Task {
     Task {
         id: draft.ids.task(),
@@ -275,7 +274,7 @@ pub fn new_task(draft: &mut Draft<'_>, service: &Service) -> Task {
     }
 }
 
-/// The ports that each task of a service publishes on its own node.
+/// Returns a service's host-mode published ports, sorted.
 pub fn host_ports(service: &Service) -> Vec<PortConfig> {
     let published = service.spec.ports().iter();
     let mut ports: Vec<PortConfig> =
@@ -284,7 +283,7 @@ pub fn host_ports(service: &Service) -> Vec<PortConfig> {
     ports
 }
 
-/// The template for the tasks of a service, with the networks that the specification names outside of it.
+/// Returns a service's task template, using the spec's top-level networks if the template has none.
 pub fn template_of(service: &Service) -> Cow<'_, TaskSpec> {
     let template = &service.spec.task_template;
     match service.spec.networks.as_ref().filter(|_| template.networks.is_empty()) {
@@ -293,7 +292,7 @@ pub fn template_of(service: &Service) -> Cow<'_, TaskSpec> {
     }
 }
 
-/// The objects of a table that were created, changed or deleted.
+/// Appends a change for each object created, updated or deleted in a table.
 fn changed<T: Keyed + Clone + PartialEq>(
     base: &Table<T>,
     table: &Table<T>,
@@ -310,8 +309,8 @@ fn changed<T: Keyed + Clone + PartialEq>(
     }));
 }
 
-/// The changes to a task that existed before. Once a task has a node, its agent writes to it as well. So only
-/// the managers' own fields are sent. A task without a node belongs to the leader alone.
+/// Appends the changes to an existing task. An unscheduled task is replaced whole, since only the leader
+/// writes it. A scheduled task gets field-level changes, since its agent writes it too.
 fn task_changes(changes: &mut Vec<Change>, old: &Arc<Task>, new: &Arc<Task>) {
     if old.status.state < TaskState::Assigned {
         if old != new {

@@ -1,5 +1,4 @@
-//! Edits: the new object that a client's request makes from the present one. Requests were already validated
-//! ([`crate::validate`]).
+//! Builds updated objects from client requests that have passed [`crate::validate`].
 
 use crate::allocator::is_reached_by_nodes;
 use crate::error::ValidationError;
@@ -14,7 +13,7 @@ use gantry_model::time::Time;
 use jiff::Timestamp;
 use std::mem::discriminant;
 
-/// A new service.
+/// Builds a new service from its spec.
 pub fn service_created(id: ServiceId, spec: ServiceSpec) -> Service {
     let job_status = spec.mode.is_job().then(|| iteration(1, None));
     Service { id, spec, spec_version: 1, job_status, ..Service::default() }
@@ -24,7 +23,12 @@ fn iteration(index: u64, began: Option<Timestamp>) -> JobStatus {
     JobStatus { job_iteration: Version { index }, last_execution: began.map(Time::from) }
 }
 
-/// A service with a new specification. The client must have read the present version.
+/// Returns `service` updated to `spec`. `read` is the version that the client last read.
+///
+/// # Errors
+///
+/// Returns [`ValidationError::OutOfSequence`] if `read` is stale, and [`ValidationError::Spec`] if the
+/// service mode would change.
 pub fn service_updated(
     service: &Service,
     read: Version,
@@ -40,10 +44,11 @@ pub fn service_updated(
     let new_tasks = asks_for_new_tasks(&service.spec, &spec);
     let mut updated = service.clone();
     if spec.mode != service.spec.mode || spec.is_stopped() {
-        // The scaler begins again with the user's number.
+        // Restart autoscaling from the configured replica count.
         updated.scale = None;
     }
-    // A stop ends the update, so that no rollback starts the service again. Nothing would end that of a transient job.
+    // Stopping cancels the update so that a rollback cannot restart the service. A transient job's update
+    // would never finish.
     updated
         .update_status
         .take_if(|status| status.state != UpdateState::Updating || spec.is_stopped() || is_transient(&spec));
@@ -67,8 +72,8 @@ pub fn service_updated(
     Ok(with_start_version(service, updated))
 }
 
-/// Marks where a stopped service starts again. The tasks that it has kept for their logs then no longer occupy their
-/// slots, even those that had finished.
+/// Records the spec version at which a stopped service restarts. Older tasks, kept for their logs, then stop
+/// occupying their slots, even if they completed.
 fn with_start_version(old: &Service, mut new: Service) -> Service {
     if old.spec.is_stopped() && !new.spec.is_stopped() && old.lifecycle().is_compose() {
         new.spec_version = old.spec_version + 1;
@@ -77,8 +82,8 @@ fn with_start_version(old: &Service, mut new: Service) -> Service {
     new
 }
 
-/// Copies the registry credentials of `from`, unless `spec` has some. Clients never see them, so they cannot send
-/// them back.
+/// Copies the registry credentials of `from`, unless `spec` has some. Clients never see them, so they cannot
+/// send them back.
 pub fn inherit_pull_auth(spec: &mut ServiceSpec, from: Option<&ServiceSpec>) {
     if let Some(container) = spec.task_template.container_spec.as_mut().filter(|it| it.pull_auth.is_none()) {
         container.pull_auth =
@@ -86,7 +91,12 @@ pub fn inherit_pull_auth(spec: &mut ServiceSpec, from: Option<&ServiceSpec>) {
     }
 }
 
-/// A service that returns to the specification from before its last update.
+/// Returns `service` reverted to its previous spec.
+///
+/// # Errors
+///
+/// Returns [`ValidationError::OutOfSequence`] if `read` is stale, and [`ValidationError::Precondition`] if
+/// there is no previous spec.
 pub fn service_rolled_back(
     service: &Service,
     read: Version,
@@ -117,7 +127,7 @@ fn started(state: UpdateState, message: &str, now: Timestamp) -> UpdateStatus {
     UpdateStatus { state, started_at: Some(now.into()), completed_at: None, message: message.to_owned() }
 }
 
-/// Whether the new specification needs new tasks. The number of replicas, the labels and the update settings
+/// Returns whether the spec change requires replacing tasks. Changes to replicas, labels and update settings
 /// do not.
 fn asks_for_new_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     old.task_template != new.task_template
@@ -125,29 +135,30 @@ fn asks_for_new_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
         || task_ports(old) != task_ports(new)
 }
 
-/// The properties of the published ports that a task is made with: its own host ports, and whether the nodes
-/// have to reach it.
+/// Returns the port settings fixed at task creation: the host ports, and whether the task receives ingress
+/// traffic.
 fn task_ports(spec: &ServiceSpec) -> (Vec<&PortConfig>, bool) {
     let host = spec.ports().iter().filter(|port| port.publish_mode == PublishMode::Host);
     (host.collect(), is_reached_by_nodes(spec))
 }
 
-/// The request of a container outside services to join a cluster network.
+/// A request to attach a standalone container to a cluster network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AttachmentRequest {
-    /// Id of the network.
+    /// The network to join.
     pub network: NetworkId,
-    /// Id of the container.
+    /// The container to attach.
     pub container_id: ReportedContainerId,
-    /// Its name and aliases.
+    /// The container's name, followed by its aliases.
     pub names: Vec<String>,
-    /// The addresses that it requests. It gets any free address of a family without a request.
+    /// Requested addresses. Address families not listed get any free address.
     pub addresses: Vec<String>,
 }
 
-/// The task that stands for a container outside services on a cluster network. It ends when its agent reports
-/// so, like other tasks, or by [`crate::Change::Desire`] with [`TaskState::Remove`]. After its end the reaper
-/// deletes it.
+/// Builds the task that represents a standalone container on a cluster network.
+///
+/// The task terminates through an agent status report, or through [`crate::Change::Desire`] with
+/// [`TaskState::Remove`]. The reaper then deletes it.
 pub fn attachment(id: TaskId, node: NodeId, request: AttachmentRequest, now: Timestamp) -> Task {
     let network = NetworkAttachmentConfig {
         target: request.network.to_string(),
@@ -179,7 +190,7 @@ pub fn attachment(id: TaskId, node: NodeId, request: AttachmentRequest, now: Tim
     }
 }
 
-/// The task of a container outside services, with new names; `None` if they are the same as before.
+/// Returns an attachment task with new names, or `None` if they are unchanged.
 pub fn renamed_attachment(task: &Task, names: &[String]) -> Option<Task> {
     let spec = task.spec.network_attachment_spec.as_ref()?;
     if spec.names == names {

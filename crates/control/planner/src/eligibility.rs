@@ -10,15 +10,15 @@ use gantry_model::service::Service;
 use gantry_model::task::Task;
 use std::time::Duration;
 
-/// Heartbeat period if the cluster's specification names none. A lost node's tasks also get this much grace.
+/// Heartbeat period unless the cluster spec sets one. Also the grace period for tasks on a down node.
 const DEFAULT_HEARTBEAT_PERIOD: Duration = Duration::from_secs(5);
 
-/// Whether a node accepts new tasks.
+/// Returns whether a node accepts new tasks.
 pub fn is_open(node: &Node) -> bool {
     node.status.state == NodeState::Ready && node.availability() == Availability::Active
 }
 
-/// Whether a node matches one of these platforms. An empty list or an empty field matches any.
+/// Returns whether a node matches one of `platforms`. An empty list or field matches everything.
 pub fn runs_platform(node: &Node, platforms: &[NodePlatform]) -> bool {
     let here = &node.description.platform;
     platforms.is_empty()
@@ -30,23 +30,23 @@ pub fn runs_platform(node: &Node, platforms: &[NodePlatform]) -> bool {
         })
 }
 
-/// Whether a name means this plug-in. One without a tag means `latest`.
+/// Returns whether `name` refers to `plugin`. The tag defaults to `latest`.
 pub fn is_named(plugin: &EnginePlugin, name: &str) -> bool {
     plugin.name == name || plugin.name.strip_suffix(":latest") == Some(name)
 }
 
-/// How a global service treats a node.
+/// A node's eligibility for a global service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Eligibility {
-    /// The node has a task, or gets one.
+    /// The node should run a task.
     Open,
-    /// The node keeps a task that it has, but gets no new one: it is paused or does not answer.
+    /// The node is paused or unresponsive. It keeps an existing task but gets no new one.
     Kept,
     /// The node must not have a task.
     Closed,
 }
 
-/// How a global service treats this node.
+/// Returns a node's eligibility for a global service.
 pub fn eligibility(node: &Node, service: &Service, constraints: &Constraints) -> Eligibility {
     let platforms = &service.spec.task_template.placement.platforms;
     if node.availability() == Availability::Drain
@@ -63,16 +63,16 @@ pub fn eligibility(node: &Node, service: &Service, constraints: &Constraints) ->
 /// Whether a task can stay on its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fitness {
-    /// It can, or it has no node yet.
+    /// The task can stay, or is not scheduled yet.
     Fit,
-    /// The node has not answered for longer than the grace period.
+    /// The node has been unresponsive for longer than the grace period.
     Lost,
-    /// The node answers, but the task has to leave it.
+    /// The node is drained or no longer meets the constraints.
     Unwanted,
 }
 
-/// Whether a node has not answered for longer than the grace period, which is one heartbeat after it was
-/// declared down. A node that is certainly dead has no grace period.
+/// Returns whether a node has been down for longer than the grace period of one heartbeat. A node confirmed
+/// dead gets no grace period.
 pub fn is_lost(draft: &mut Draft<'_>, node: &NodeId) -> bool {
     let Some(node) = draft.state.node(node).cloned() else { return true };
     match node.status.state {
@@ -88,7 +88,7 @@ pub fn is_lost(draft: &mut Draft<'_>, node: &NodeId) -> bool {
     }
 }
 
-/// Whether a task can stay on its node.
+/// Determines whether a task can stay on its node.
 pub fn fitness(draft: &mut Draft<'_>, task: &Task, constraints: &Constraints) -> Fitness {
     if !is_placed(task) {
         return Fitness::Fit;

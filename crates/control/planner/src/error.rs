@@ -1,41 +1,41 @@
-//! Why a request is refused, in Docker's words.
+//! Request errors, with Docker-compatible messages.
 
 use crate::change::{ChangeError, name_conflict};
 use std::fmt::Display;
 
-/// A class of refusals. The HTTP layer turns it into a status code.
+/// An error category, which the HTTP layer maps to a status code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// 400.
+    /// The request is invalid (400).
     InvalidArgument,
-    /// 404.
+    /// The object does not exist (404).
     NotFound,
-    /// 409.
+    /// The object or its name already exists (409).
     AlreadyExists,
-    /// 400: the request is valid, but not possible now.
+    /// The request is valid but not possible in the current state (400).
     FailedPrecondition,
-    /// 400: someone else changed the object first.
+    /// The object was modified concurrently (400).
     OutOfSequence,
 }
 
-/// A request that is refused.
+/// The reason that a request was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ValidationError {
-    /// The specification breaks a rule; the sentence names the rule and the value.
+    /// The spec is invalid. The message names the rule and the offending value.
     #[error("{0}")]
     Spec(String),
-    /// Nothing has this name or id.
+    /// No object has this name or ID.
     #[error("{kind} {name} not found")]
     NotFound {
-        /// `service`, `node`, `network`, `secret`, `config`, `task`.
+        /// Object kind: `service`, `node`, `network`, `secret`, `config` or `task`.
         kind: &'static str,
-        /// The name or id in the request.
+        /// The requested name or ID.
         name: String,
     },
     /// No resource has this name.
     #[error("no such {noun}: {name}")]
     NoSuchResource {
-        /// What its kind is called.
+        /// Display name of the resource kind.
         noun: &'static str,
         /// The name in the request.
         name: String,
@@ -43,37 +43,37 @@ pub enum ValidationError {
     /// Several objects match the name.
     #[error("{kind} {name} is ambiguous ({matches} matches found)")]
     Ambiguous {
-        /// As in `NotFound`.
+        /// Object kind, such as `service`.
         kind: &'static str,
-        /// The name or id in the request.
+        /// The requested name or ID.
         name: String,
-        /// How many.
+        /// Number of matching objects.
         matches: usize,
     },
     /// Another object has the name.
     #[error("{}", name_conflict(kind, name))]
     NameConflict {
-        /// As in `NotFound`.
+        /// Object kind, such as `service`.
         kind: &'static str,
-        /// The name.
+        /// The conflicting name.
         name: String,
     },
-    /// Another service has the port.
+    /// Another service publishes the port.
     #[error("port '{port}' is already in use by service '{service}' ({id}) as {mode} port")]
     PortInUse {
-        /// The port.
+        /// The conflicting port.
         port: u16,
         /// Name of the other service.
         service: String,
-        /// Its id.
+        /// ID of the other service.
         id: String,
-        /// `an ingress` or `a host-published`.
+        /// Publish mode as worded in the message: `an ingress` or `a host-published`.
         mode: &'static str,
     },
-    /// The request is valid, but not possible in the cluster's present state.
+    /// The request is valid but not possible in the current cluster state.
     #[error("{0}")]
     Precondition(String),
-    /// The services of an owner would ask for more than its quota.
+    /// The request would exceed an owner's quota.
     #[error("{0}")]
     QuotaExceeded(String),
     /// The object changed since the client read it.
@@ -87,7 +87,7 @@ pub(crate) fn spec<T>(sentence: impl Display) -> Result<T, ValidationError> {
 }
 
 impl ValidationError {
-    /// The class of the refusal.
+    /// Returns the error category.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Spec(_) | Self::Ambiguous { .. } | Self::PortInUse { .. } => Kind::InvalidArgument,
@@ -100,7 +100,7 @@ impl ValidationError {
 }
 
 impl ChangeError {
-    /// The class of the refusal.
+    /// Returns the error category.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Exists(_) | Self::NameConflict { .. } => Kind::AlreadyExists,

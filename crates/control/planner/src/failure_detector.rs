@@ -1,9 +1,9 @@
-//! Silence: whether a node that the leader does not hear is dead, according to the other nodes.
+//! Decides from peer reports whether an unresponsive node is dead.
 //!
-//! Missing heartbeats alone prove little. A killed daemon misses them too, although its containers still run.
-//! So its node gets the full grace period. But if the leader and most other nodes hear *nothing* from a node,
-//! not even an echo of its kernel, waiting does not help. If many nodes fall silent together, the cause is
-//! the network, which will recover. Then all of them keep their grace period.
+//! Missed heartbeats are weak evidence: a killed daemon misses them while its containers keep running, so its
+//! node gets the full grace period. The grace period is skipped only if the leader and most other nodes get
+//! no response at all, not even an echo reply from the kernel. If many nodes become unreachable together, a
+//! network failure is assumed and all keep their grace period.
 
 use crate::state::State;
 use gantry_model::id::NodeId;
@@ -13,22 +13,21 @@ use std::time::Duration;
 
 /// How many heartbeats a node may miss.
 pub const MAX_MISSED_HEARTBEATS: u32 = 3;
-/// At most one node in this many is declared dead at the same time. In a smaller cluster it is one node at
-/// most.
+/// At most one in this many nodes can be declared dead at once, with a minimum of one node.
 const MAX_DEAD_DIVISOR: usize = 4;
 
-/// What the leader knows about which node hears which.
+/// Reachability reports collected by the leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Evidence {
     /// The leader's own node.
     pub leader: NodeId,
-    /// Nodes that recently gave the leader a sign of life.
+    /// Nodes that recently contacted the leader.
     pub heard: BTreeSet<NodeId>,
-    /// By node: the nodes from which it hears nothing, according to its last report.
+    /// The peers that each node last reported as unreachable.
     pub silent_for: BTreeMap<NodeId, BTreeSet<NodeId>>,
 }
 
-/// What one leader remembers between its checks.
+/// Failure detection state that a leader keeps between checks.
 #[derive(Debug, Default)]
 pub struct FailureDetector {
     /// The nodes that were found dead at the last check.
@@ -36,23 +35,23 @@ pub struct FailureDetector {
 }
 
 impl FailureDetector {
-    /// Returns the nodes that are found dead for the second time in a row. Once is not enough, because nodes do not
-    /// all fall silent at the same moment when a network fails.
+    /// Returns the nodes found dead in two consecutive checks. One check is not enough, because a network
+    /// failure does not show up on all nodes at once.
     pub fn check(&mut self, state: &State, evidence: &Evidence) -> Vec<NodeId> {
         let before = std::mem::replace(&mut self.suspects, dead_nodes(state, evidence));
         self.suspects.intersection(&before).cloned().collect()
     }
 }
 
-/// Whether a node has missed too many heartbeats. `silent` is the time since this leader last heard it. A leader that
-/// has been `listening` for a shorter time gives the node as long as if it had spoken when the leader began.
+/// Returns whether a node has missed too many heartbeats. `silent` is the time since its last heartbeat,
+/// capped at `listening`, the time since this leader started accepting heartbeats.
 pub fn is_late(silent: Option<Duration>, listening: Duration, period: Duration) -> bool {
     silent.unwrap_or(listening).min(listening) > period * MAX_MISSED_HEARTBEATS
 }
 
-/// The nodes that are certainly dead.
+/// Returns the nodes that `evidence` confirms as dead.
 pub fn dead_nodes(state: &State, evidence: &Evidence) -> BTreeSet<NodeId> {
-    // Only those that the leader accuses can be dead. Usually there are none.
+    // Fast path: only nodes that the leader cannot reach are candidates, and usually there are none.
     let Some(accused) = evidence.silent_for.get(&evidence.leader).filter(|accused| !accused.is_empty())
     else {
         return BTreeSet::new();

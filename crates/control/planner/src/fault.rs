@@ -1,7 +1,7 @@
-//! Faults on purpose: whom they hit now, and what their records say (docs/game-day.md).
+//! Target selection and reports for fault injection (docs/game-day.md).
 //!
-//! The store holds each fault as a resource. Everything else follows from the time and from what the nodes report, so a new
-//! leader goes on where the old one was. [`decide`] gives all injections that should exist now.
+//! Each fault is a stored resource. Everything else is derived from the time and the node inventories, so a
+//! new leader can resume a running fault. [`decide`] returns the injections that should currently be active.
 
 mod report;
 mod selection;
@@ -28,36 +28,36 @@ use std::time::Duration;
 /// A fault in the store.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StoredFault {
-    /// Its id.
+    /// The fault's resource ID.
     pub id: ResourceId,
-    /// What was asked for.
+    /// The spec as submitted.
     pub spec: FaultSpec,
-    /// What that means.
+    /// The policy parsed from the spec.
     pub policy: Policy,
-    /// Its schedule counts from here.
+    /// Creation time, from which the schedule is measured.
     pub created_at: Timestamp,
-    /// When it was stopped.
+    /// Time at which the fault was stopped early, if it was.
     pub stopped_at: Option<Timestamp>,
-    /// The last round in which it has done something that can't be taken back.
+    /// The last round in which the fault took an irreversible action.
     pub last_round: u64,
 }
 
-/// The spec of a fault: its settings, and what they mean.
+/// A fault spec and its parsed policy.
 #[derive(Debug)]
 pub struct FaultPolicy {
     spec: FaultSpec,
-    /// What the settings mean.
+    /// The policy parsed from the spec.
     pub policy: Policy,
 }
 
-/// What a new leader must know about a fault.
+/// Fault progress that persists across leader changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct FaultStatus {
-    /// When it was stopped.
+    /// Time at which the fault was stopped early, if it was.
     #[schemars(with = "Option<gantry_model::time::Time>")]
     pub stopped_at: Option<Timestamp>,
-    /// The last round in which it did something irreversible.
+    /// The last round in which the fault took an irreversible action.
     pub last_round: u64,
 }
 
@@ -86,15 +86,15 @@ pub fn resource(spec: &FaultSpec) -> RawResource {
     resource
 }
 
-/// All faults, the oldest first.
+/// Returns all faults, oldest first.
 pub fn all(state: &State) -> Vec<StoredFault> {
     let mut all: Vec<StoredFault> = state.resources().all().map(StoredFault::new).collect();
     all.sort_by(|a, b| (a.created_at, &a.id).cmp(&(b.created_at, &b.id)));
     all
 }
 
-/// Returns the faults that are not over according to the store. Those that were stopped at a node have `stopped_at`
-/// set, which the caller must store.
+/// Returns the faults that the store considers unfinished. Those stopped on a node have `stopped_at` set,
+/// which the caller must persist.
 pub fn active(
     state: &State,
     inventories: &BTreeMap<NodeId, NodeInventory>,
@@ -110,7 +110,11 @@ pub fn active(
     faults
 }
 
-/// Refuses names of services and nodes that the cluster does not have. Such a fault would do nothing.
+/// Checks that the policy's selectors name existing objects, since the fault would otherwise do nothing.
+///
+/// # Errors
+///
+/// Fails if the target or peer selector names an unknown service or node.
 pub fn check(state: &State, policy: &Policy) -> Result<(), InvalidFault> {
     let is_node = |name: &&String| {
         state.nodes().iter().any(|node| node.description.hostname == **name || node.id.as_str() == *name)
@@ -119,10 +123,10 @@ pub fn check(state: &State, policy: &Policy) -> Result<(), InvalidFault> {
         [("target", &policy.target)].into_iter().chain(policy.peer.iter().map(|peer| ("peer", peer)))
     {
         if let Some(name) = selector.services.iter().find(|name| state.service_named(name).is_none()) {
-            return Err(InvalidFault::new(key, format!("there is no service {name}")));
+            return Err(InvalidFault::new(key, format!("no such service: {name}")));
         }
         if let Some(name) = selector.nodes.iter().find(|name| !is_node(name)) {
-            return Err(InvalidFault::new(key, format!("there is no node {name}")));
+            return Err(InvalidFault::new(key, format!("no such node: {name}")));
         }
     }
     Ok(())
@@ -140,7 +144,7 @@ impl StoredFault {
         }
     }
 
-    /// Whether it has not been removed or replaced in this state.
+    /// Returns whether the fault still exists in `state` with the same ID.
     pub fn is_in(&self, state: &State) -> bool {
         state
             .resources()
@@ -148,7 +152,7 @@ impl StoredFault {
             .is_some_and(|stored| stored.metadata.id == self.id)
     }
 
-    /// Where it is in its schedule, and for how long it stays there.
+    /// Returns the schedule phase at `now` and the time remaining in it.
     pub fn at(&self, now: Timestamp) -> (SchedulePhase, Duration) {
         if self.stopped_at.is_some() {
             return (SchedulePhase::Over, Duration::ZERO);
@@ -156,7 +160,7 @@ impl StoredFault {
         self.policy.schedule.at(now.duration_since(self.created_at).try_into().unwrap_or_default())
     }
 
-    /// As the API shows it.
+    /// Returns the fault's API representation.
     pub fn view(&self, now: Timestamp) -> Fault {
         let state = match self.at(now).0 {
             SchedulePhase::Over if self.stopped_at.is_some() => FaultState::Stopped,

@@ -1,7 +1,7 @@
-//! Finds objects in the way that clients name them: by id, by name, or by a unique prefix of an id.
+//! Looks up objects by ID, name or unique ID prefix.
 //!
-//! The references of a deployment, and all references to secrets and configs, are resolved exactly instead, so that a
-//! missing object is never replaced by one whose id happens to begin with its name.
+//! References in deployments, and all references to secrets and configs, require an exact match. This keeps a
+//! missing object from resolving to another one whose ID happens to start with its name.
 
 use crate::error::ValidationError;
 use crate::object::ClusterNetwork;
@@ -14,7 +14,11 @@ use gantry_model::service::{ConfigReference, SecretReference, Service};
 use gantry_model::task::Task;
 use std::sync::Arc;
 
-/// Finds a service.
+/// Finds a service by ID, name or ID prefix.
+///
+/// # Errors
+///
+/// Fails if no service matches or the prefix is ambiguous.
 pub fn service(state: &State, name: &str) -> Result<Arc<Service>, ValidationError> {
     if let Some(service) = state.service_named(name).filter(|_| !state.services().contains(name)) {
         return Ok(Arc::clone(service));
@@ -22,19 +26,28 @@ pub fn service(state: &State, name: &str) -> Result<Arc<Service>, ValidationErro
     find("service", state.services(), name, |_| false)
 }
 
-/// Finds a job: its service, and its settings.
+/// Finds a job and returns its service and settings.
+///
+/// # Errors
+///
+/// Fails if no unique service matches, the service is not a job, or its job labels are invalid.
 pub fn job(state: &State, name: &str) -> Result<(Arc<Service>, Arc<JobSpec>), ValidationError> {
     let service = service(state, name).map_err(|error| match error {
         ValidationError::NotFound { name, .. } => ValidationError::NotFound { kind: "job", name },
         other => other,
     })?;
     let spec = state.labels(&service.id).job.clone().ok_or_else(|| {
-        ValidationError::Precondition(format!("{} is a service, but no job", service.spec.name))
+        ValidationError::Precondition(format!("service {} is not a job", service.spec.name))
     })?;
     Ok((service, spec.map_err(|error| ValidationError::Spec(error.to_string()))?))
 }
 
-/// Finds a run of a job. Without a number it is the newest that has had its turn, or else the newest.
+/// Finds a job's run by number. Defaults to the newest run that started or was missed, or else the newest
+/// run.
+///
+/// # Errors
+///
+/// Fails if the run does not exist or the job has no runs.
 pub fn run(state: &State, job: &Service, number: Option<u64>) -> Result<Arc<Run>, ValidationError> {
     let name = &job.spec.name;
     if let Some(number) = number {
@@ -52,33 +65,57 @@ pub fn run(state: &State, job: &Service, number: Option<u64>) -> Result<Arc<Run>
         .ok_or_else(|| ValidationError::Precondition(format!("job {name} has no runs in its history")))
 }
 
-/// Finds a node, also by its host name.
+/// Finds a node by ID, name, hostname or ID prefix.
+///
+/// # Errors
+///
+/// Fails if no node or more than one matches.
 pub fn node(state: &State, name: &str) -> Result<Arc<Node>, ValidationError> {
     find("node", state.nodes(), name, |node| node.spec.name == name || node.description.hostname == name)
 }
 
-/// Finds a network of the cluster.
+/// Finds a cluster network by ID, name or ID prefix.
+///
+/// # Errors
+///
+/// Fails if no network or more than one matches.
 pub fn network(state: &State, name: &str) -> Result<Arc<ClusterNetwork>, ValidationError> {
     find("network", state.networks(), name, |network| network.network.spec.name == name)
 }
 
-/// Finds a secret.
+/// Finds a secret by ID, name or ID prefix.
+///
+/// # Errors
+///
+/// Fails if no secret or more than one matches.
 pub fn secret(state: &State, name: &str) -> Result<Arc<Secret>, ValidationError> {
     find("secret", state.secrets(), name, |secret| secret.spec.name == name)
 }
 
-/// Finds a config.
+/// Finds a config by ID, name or ID prefix.
+///
+/// # Errors
+///
+/// Fails if no config or more than one matches.
 pub fn config(state: &State, name: &str) -> Result<Arc<Config>, ValidationError> {
     find("config", state.configs(), name, |config| config.spec.name == name)
 }
 
-/// Finds the network that has exactly this id or name.
+/// Finds a network by exact ID or name.
+///
+/// # Errors
+///
+/// Returns [`ValidationError::NotFound`] if the network does not exist.
 pub fn exact_network<'s>(state: &'s State, name: &str) -> Result<&'s Arc<ClusterNetwork>, ValidationError> {
     let found = state.networks().get(name).or_else(|| state.network_named(name));
     found.ok_or_else(|| ValidationError::NotFound { kind: "network", name: name.to_owned() })
 }
 
-/// Finds the secret of a reference: by its id if it has one, and otherwise by its name.
+/// Resolves a secret reference by ID, or by name if it has no ID.
+///
+/// # Errors
+///
+/// Returns [`ValidationError::Spec`] if the secret does not exist.
 pub fn referenced_secret<'s>(
     state: &'s State,
     reference: &SecretReference,
@@ -87,7 +124,11 @@ pub fn referenced_secret<'s>(
     referenced("secret", state.secrets(), id.as_str(), name, |secret| &secret.spec.name)
 }
 
-/// Finds the config of a reference: by its id if it has one, and otherwise by its name.
+/// Resolves a config reference by ID, or by name if it has no ID.
+///
+/// # Errors
+///
+/// Returns [`ValidationError::Spec`] if the config does not exist.
 pub fn referenced_config<'s>(
     state: &'s State,
     reference: &ConfigReference,
@@ -111,9 +152,13 @@ fn referenced<'s, T: Keyed>(
     found.ok_or_else(|| ValidationError::Spec(format!("{kind} not found: {asked}")))
 }
 
-/// Finds a task, also by the name of its container.
+/// Finds a task by ID, container name or ID prefix.
+///
+/// # Errors
+///
+/// Fails if no task matches or the prefix is ambiguous.
 pub fn task(state: &State, name: &str) -> Result<Arc<Task>, ValidationError> {
-    // The last part of a container's name is the task's id.
+    // A task's container name ends with the task ID.
     let id = name.rsplit_once('.').map_or(name, |(_, id)| id);
     match state.tasks().get(id) {
         Some(task) if id == name || task.container_name() == name => Ok(Arc::clone(task)),

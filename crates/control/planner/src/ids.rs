@@ -1,14 +1,14 @@
-//! Ids for new objects of a plan: a stream of random bytes from a seed that the caller draws.
+//! Deterministic ID generation from a caller-provided seed.
 
 use gantry_model::id::{NetworkId, ResourceId, ServiceId, TaskId};
 
-/// A generator of ids (xoshiro256**). With a seed of 32 random bytes it does not repeat within the lifetime
-/// of a cluster. With a constant seed it makes a simulation repeatable.
+/// An ID generator based on `xoshiro256**`. A random seed yields no repeats within a cluster's lifetime, and
+/// a fixed seed makes simulations reproducible.
 #[derive(Debug, Clone)]
 pub struct Ids([u64; 4]);
 
 impl Ids {
-    /// A generator from 32 bytes that the caller drew at random.
+    /// Creates a generator from a 32-byte seed.
     pub fn new(seed: [u8; 32]) -> Self {
         let mut words = [0u64; 4];
         for (word, bytes) in words.iter_mut().zip(seed.chunks_exact(8)) {
@@ -19,29 +19,29 @@ impl Ids {
             words[0] = 0x9e37_79b9_7f4a_7c15;
         }
         let mut ids = Self(words);
-        // After a seed with few set bits, the output looks random only after some rounds.
+        // Discard the first outputs, which are poorly mixed if the seed has few set bits.
         for _ in 0..16 {
             ids.next();
         }
         ids
     }
 
-    /// A task id.
+    /// Generates a task ID.
     pub fn task(&mut self) -> TaskId {
         TaskId::from_random(self.bytes())
     }
 
-    /// A service id.
+    /// Generates a service ID.
     pub fn service(&mut self) -> ServiceId {
         ServiceId::from_random(self.bytes())
     }
 
-    /// A network id.
+    /// Generates a network ID.
     pub fn network(&mut self) -> NetworkId {
         NetworkId::from_random(self.bytes())
     }
 
-    /// A resource id.
+    /// Generates a resource ID.
     pub fn resource(&mut self) -> ResourceId {
         ResourceId::from_random(self.bytes())
     }

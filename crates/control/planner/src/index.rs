@@ -1,4 +1,4 @@
-//! Indexes of the state. They are derived from the objects, and every change updates them.
+//! Secondary indexes over the cluster state, updated on every change.
 
 mod accounts;
 mod names;
@@ -24,7 +24,7 @@ use names::NamesBuilder;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The tasks of one service. Attachments are the group with the empty id.
+/// The tasks of one service. Network attachment tasks are grouped under the empty ID.
 #[derive(Debug, Clone, Default)]
 pub struct TaskGroup {
     key: String,
@@ -48,9 +48,9 @@ pub struct NodeTasks {
     key: String,
     /// Store index at which one of the tasks was last created, changed or deleted.
     pub touched: u64,
-    /// Handles of the tasks, including ended ones.
+    /// Handles of the tasks, including terminal ones.
     pub tasks: NumberSet,
-    /// The resources that they use.
+    /// Resources held by the tasks.
     pub load: NodeLoad,
 }
 
@@ -78,7 +78,7 @@ impl Keyed for StackServices {
 #[derive(Debug, Clone, Default)]
 pub struct NetworkUse {
     key: String,
-    /// Handles of the tasks that have not ended.
+    /// Handles of the network's non-terminal tasks.
     pub members: NumberSet,
     /// Addresses of tasks, services and the network itself.
     pub addresses: AddressSet,
@@ -96,50 +96,50 @@ impl Keyed for NetworkUse {
     }
 }
 
-/// The resources of a node that its tasks use.
+/// Resources held by the tasks on a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeLoad {
-    /// Reserved billionths of a CPU.
+    /// Reserved CPU, in billionths of a core.
     pub nano_cpus: i64,
-    /// Reserved bytes.
+    /// Reserved memory, in bytes.
     pub memory_bytes: i64,
     /// Number of tasks that are meant to run.
     pub active: u32,
-    /// The billionths of a CPU and the bytes of those tasks that give their room to other owners.
+    /// Nano-CPUs and memory bytes reserved by tasks that other owners can preempt.
     pub yielding: (i64, i64),
-    /// How many of these are being stopped.
+    /// Number of preemptible tasks that are being stopped.
     pub leaving: u32,
-    /// How many tasks publish each port of the node, by protocol and number.
+    /// Number of tasks publishing each host port, by protocol and port number.
     pub host_ports: BTreeMap<(Transport, u16), u32>,
 }
 
-/// Whether a task has its final node. A task of a global service names its node from the beginning, but has
-/// it only once it is assigned.
+/// Returns whether a task has been assigned to a node. A global task has a node ID from creation, but counts
+/// only once assigned.
 pub fn is_placed(task: &Task) -> bool {
     task.status.state >= TaskState::Assigned && !task.node_id.is_empty()
 }
 
-/// Whether a task holds the resources that it reserved: it has a node, and its container has not ended.
+/// Returns whether a task holds its reservations, meaning that it is assigned and not terminal.
 pub fn holds_resources(task: &Task) -> bool {
     is_placed(task) && !task.status.state.is_terminal()
 }
 
-/// Whether a task is being prepared, but must not start yet.
+/// Returns whether a task may be prepared but must not start yet.
 pub fn is_gated(task: &Task) -> bool {
     task.desired_state <= TaskState::Ready && !task.status.state.is_terminal()
 }
 
-/// Whether the managers want the task to run (or to be ready).
+/// Returns whether a task's desired state precedes shutdown.
 pub(crate) fn wanted(task: &Task) -> bool {
     task.desired_state <= TaskState::Complete
 }
 
-/// Whether a task is meant to run (or to run to its end) and has not ended.
+/// Returns whether a task is meant to run and has not terminated.
 pub fn is_live(task: &Task) -> bool {
     task.desired_state <= TaskState::Complete && !task.status.state.is_terminal()
 }
 
-/// Whether a task waits for a node.
+/// Returns whether a task is waiting to be scheduled.
 pub fn is_unplaced(task: &Task) -> bool {
     task.status.state < TaskState::Assigned && task.desired_state <= TaskState::Complete
 }
@@ -178,12 +178,12 @@ impl NodeLoad {
     }
 }
 
-/// The service's published ports that have a number, requested or allocated.
+/// Returns the service's published ports that have a requested or allocated number.
 fn published(service: &Service) -> impl Iterator<Item = &PortConfig> {
     service.spec.ports().iter().chain(&service.endpoint.ports).filter(|port| port.published_port != 0)
 }
 
-/// Adds a handle to a set or removes it, if the change to its object requires that.
+/// Updates a handle's membership in `set` after its object changes from `old` to `new`.
 fn move_between<T>(
     set: &mut NumberSet,
     handle: Handle,
@@ -218,25 +218,24 @@ fn adjust<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K, sign: i32) {
     }
 }
 
-/// All indexes.
+/// The secondary indexes of a cluster state.
 #[derive(Debug, Clone, Default)]
 pub struct Indexes {
     /// Tasks by service.
     pub by_service: Table<TaskGroup>,
     /// Tasks by node.
     pub by_node: Table<NodeTasks>,
-    /// Handles of the tasks that wait for a node.
+    /// Handles of the tasks waiting to be scheduled.
     pub unplaced: NumberSet,
-    /// Handles of the tasks that are prepared, but not yet told to start.
+    /// Handles of the tasks that may be prepared but must not start yet.
     pub gated: NumberSet,
-    /// Handles of the tasks of singletons that are to be removed, and may still run.
+    /// Handles of singleton tasks that are marked for removal but may still be running.
     pub leaving_singletons: NumberSet,
-    /// Nodes that do not answer or are gone. After some time their tasks are given up. Some of these nodes
-    /// may have no task.
+    /// Unresponsive or removed nodes. Their tasks, if any, are eventually orphaned.
     pub silent: Arc<BTreeSet<NodeId>>,
-    /// Service names.
+    /// Services by name.
     pub service_names: Names,
-    /// Handles of the services that are no transient jobs.
+    /// Handles of all services except transient jobs.
     pub persistent: NumberSet,
     /// Services by their stack label.
     pub by_stack: Table<StackServices>,
@@ -244,17 +243,17 @@ pub struct Indexes {
     pub labels: Radix<ParsedLabels>,
     /// Handles of the services whose labels do not parse.
     pub invalid_labels: NumberSet,
-    /// Jobs, by the names of the jobs that they follow.
+    /// Downstream jobs, by the name of the upstream job.
     pub followers: Names,
-    /// Handles of the runs that have not ended.
+    /// Handles of the unfinished runs.
     pub open_runs: NumberSet,
-    /// Handles of the runs about which a web hook has yet to be told.
+    /// Handles of the runs with a pending webhook notification.
     pub unnotified_runs: NumberSet,
     /// Published ports, with the services that publish them and in which mode.
     pub ports: Arc<BTreeMap<(Transport, u16), BTreeMap<ServiceId, PublishMode>>>,
     /// Tasks and addresses in use, by network.
     pub networks: Table<NetworkUse>,
-    /// What each owner has, and may have.
+    /// Usage and quota of each owner.
     pub accounts: Accounts,
     /// Store index at which a node last changed.
     pub nodes_touched: u64,
@@ -262,7 +261,7 @@ pub struct Indexes {
     pub networks_touched: u64,
     /// Store index at which a secret or a config last changed.
     pub data_touched: u64,
-    /// The index of the last change to a resource.
+    /// Store index at which a resource last changed.
     pub resources_touched: u64,
 }
 
@@ -325,8 +324,7 @@ impl Indexes {
         self.accounts.task(task, 1);
     }
 
-    /// Updates the indexes after a waiting task was assigned to a node and, unless it had them before, got
-    /// its addresses.
+    /// Updates the indexes after a pending task is assigned to a node.
     pub fn placed(&mut self, index: u64, handle: Handle, task: &Task, addresses: Addresses) {
         self.group(task.service_id.as_str()).touched = index;
         self.on_node(index, handle, task);
@@ -338,8 +336,7 @@ impl Indexes {
     }
 
     fn task_addresses(&mut self, handle: Handle, old: Option<&Task>, new: Option<&Task>) {
-        // An ended task has left the network. Its addresses are free, although its record keeps them for the
-        // history.
+        // A terminal task releases its addresses, although its record still lists them.
         let holds = |task: &&Task| !task.status.state.is_terminal() && !task.networks_attachments.is_empty();
         let (old, new) = (old.filter(holds), new.filter(holds));
         if let (Some(old), Some(new)) = (old, new)
@@ -392,7 +389,8 @@ impl Indexes {
     /// Updates the indexes after a change to a service.
     pub fn service(&mut self, index: u64, handle: Handle, old: Option<&Service>, new: Option<&Service>) {
         self.service_uses(handle, old, new);
-        // The labels alone would not do as a key: the parsers also read the mode, constraints and resource limits.
+        // The labels alone would not do as a key: the parsers also read the mode, constraints and resource
+        // limits.
         let is_same_spec = old.zip(new).is_some_and(|(old, new)| old.spec == new.spec);
         if !is_same_spec && let Some(service) = new.or(old) {
             self.service_labels(handle, &service.id, new.and_then(|new| ParsedLabels::parse(&new.spec)));
@@ -411,7 +409,7 @@ impl Indexes {
         }
     }
 
-    /// Updates the indexes in which only some services are.
+    /// Updates the sparse indexes, which contain only some services.
     fn service_uses(&mut self, handle: Handle, old: Option<&Service>, new: Option<&Service>) {
         move_between(&mut self.persistent, handle, old, new, |service| !job::is_transient(&service.spec));
         self.service_stack(handle, old, new);
@@ -512,7 +510,7 @@ impl Indexes {
         self.forget_node(id, new.is_some());
     }
 
-    /// Forgets a removed node once it has no tasks left.
+    /// Drops a removed node from the indexes once it has no tasks left.
     pub fn forget_node(&mut self, id: &NodeId, is_there: bool) {
         let empty = self.by_node.get(id.as_str()).is_none_or(|node| node.tasks.is_empty());
         if !is_there && empty {
@@ -523,7 +521,7 @@ impl Indexes {
         }
     }
 
-    /// Records that a task names a node which does not exist.
+    /// Records that a task refers to a node that does not exist.
     pub fn missing_node(&mut self, id: &NodeId) {
         if !self.silent.contains(id) {
             Arc::make_mut(&mut self.silent).insert(id.clone());
@@ -541,7 +539,7 @@ impl Indexes {
                 }
             }
             Some(new) => {
-                // In this order for the same reason as in `service`.
+                // Mark new addresses first, as in `service_uses`.
                 self.mark_kept(new, Mark::Use);
                 if let Some(old) = old {
                     self.mark_kept(old, Mark::Free);
@@ -550,7 +548,7 @@ impl Indexes {
         }
     }
 
-    /// Marks the addresses of a network that do not belong to tasks.
+    /// Marks a network's gateway and auxiliary addresses.
     fn mark_kept(&mut self, network: &ClusterNetwork, mark: Mark) {
         for config in &network.network.spec.ipam.config {
             for kept in std::iter::once(&config.gateway).chain(config.aux_addresses.values()) {
@@ -573,12 +571,12 @@ impl Indexes {
         }
     }
 
-    /// Records that something about a service has changed.
+    /// Marks a service as changed at `index`.
     pub fn touch_service(&mut self, index: u64, service: &str) {
         self.group(service).touched = index;
     }
 
-    /// Forgets a service's group once neither the service nor any of its tasks and runs exists.
+    /// Drops a removed service's group once it has no tasks or runs left.
     pub fn forget_service(&mut self, service: &str) {
         if self.by_service.get(service).is_some_and(|group| group.tasks.is_empty() && group.runs.is_empty()) {
             self.by_service.remove(service);
@@ -586,7 +584,8 @@ impl Indexes {
     }
 }
 
-/// The indexes of the services of a snapshot. Those that have an entry for each service are made at once.
+/// Builder for the service indexes when loading a snapshot. Indexes with an entry for every service are built
+/// in bulk.
 #[derive(Default)]
 pub(crate) struct IndexesBuilder {
     groups: TableBuilder<TaskGroup>,
@@ -595,7 +594,7 @@ pub(crate) struct IndexesBuilder {
 }
 
 impl IndexesBuilder {
-    /// Does what [`Indexes::service`] does for a new service.
+    /// Indexes a new service, like [`Indexes::service`].
     pub fn service(
         &mut self,
         index: u64,
@@ -621,16 +620,16 @@ enum Mark {
     Free,
 }
 
-/// Whether a task got its addresses together with its node.
+/// Whether a task received its addresses when it was scheduled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Addresses {
-    /// It had them before, or needs none.
+    /// The task already had addresses or needs none.
     Kept,
-    /// It got new ones.
+    /// The task received new addresses.
     New,
 }
 
-/// Whether a changed task uses other resources of its node than before.
+/// Returns whether a change to a task alters its contribution to the node's load.
 fn takes_otherwise(old: &Task, new: &Task) -> bool {
     let holds = holds_resources(old);
     holds != holds_resources(new)

@@ -1,4 +1,4 @@
-//! The first objects of a new cluster.
+//! Initial objects of a new cluster.
 
 use crate::change::Change;
 use crate::object::{ClusterNetwork, ClusterRecord, Object};
@@ -6,11 +6,10 @@ use gantry_model::id::NetworkId;
 use gantry_model::network::{Ipam, IpamConfig, Network, NetworkSpec};
 use gantry_model::node::Node;
 
-/// Subnet of the routing mesh's network, the same as Docker's. It is only the default if the cluster also
-/// uses the default pools.
+/// Subnet of the `ingress` network when the cluster uses the default address pools. Matches Docker.
 const INGRESS_SUBNET: &str = "10.0.0.0/24";
 
-/// The first batch of a new cluster: the cluster itself, its first node, and the network `ingress`.
+/// Returns the batch that creates the cluster object, its first node and the `ingress` network.
 pub fn cluster_created(mut record: ClusterRecord, first: Node, ingress: NetworkId) -> Vec<Change> {
     record.cluster.feature_version = gantry_model::swarm::FEATURE_VERSION;
     let ingress = ingress_network(ingress, record.cluster.default_addr_pool.is_empty());

@@ -1,15 +1,13 @@
-//! The runs of jobs.
+//! Reconciles job runs.
 //!
-//! | module | what it decides |
-//! |---|---|
-//! | `due` | which runs the clock asks for, and which were missed |
-//! | `graph` | which runs follow those of other jobs |
-//! | `shards` | the tasks of a run: retries, time limits, failover |
-//! | `action` | what follows from a user's request |
-//! | `view` | what clients see, and what is wrong with a job |
+//! - `due` creates scheduled runs and records missed ones.
+//! - `graph` triggers runs from upstream jobs.
+//! - `shards` manages a run's tasks: retries, timeouts and failover.
+//! - `action` handles user requests.
+//! - `view` builds API representations and detects job problems.
 //!
-//! A new run, its tasks and the job's next time are one batch, which names the version of the job's record. So a leader that
-//! repeats a plan is refused, and one that dies leaves either all of it or nothing.
+//! A new run, its tasks and the job's next scheduled time are committed in one batch, conditional on the job
+//! record's version. A repeated plan is therefore rejected, and a leader crash never leaves a partial run.
 
 mod action;
 mod due;
@@ -39,28 +37,28 @@ use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many runs of a job may be open. Later ones wait in the job's record.
+/// Maximum number of unfinished runs per job. Further scheduled runs are deferred.
 const MAX_OPEN_RUNS: usize = 100;
-/// An ended run stays at least so long, for those who wait for it.
+/// Minimum retention for a finished run, so that waiting clients can read its result.
 const MIN_RUN_RETENTION: Duration = Duration::from_secs(10);
 
-/// A service that is a job, with its settings.
+/// A job's service and parsed settings.
 struct Job<'s> {
     service: &'s Service,
     spec: Arc<JobSpec>,
 }
 
-/// Whether there is such a job.
+/// Returns whether the service exists and is a job.
 pub(crate) fn exists(state: &State, id: &ServiceId) -> bool {
     state.service(id).is_some_and(|service| is_job(&service.spec))
 }
 
-/// The scheduler for whose task a service stands.
+/// Returns the external scheduler that launched the service, if any.
 pub(crate) fn scheduler_of(spec: &ServiceSpec) -> Option<&str> {
     spec.labels.get(SCHEDULER_LABEL).map(String::as_str)
 }
 
-/// Moves the runs of a service on, if it is a job.
+/// Advances a service's runs if it is a job.
 pub(crate) fn reconcile(draft: &mut Draft<'_>, service: &Service) {
     let job = match &draft.state.labels(&service.id).job {
         Some(Ok(spec)) => Job { service, spec: Arc::clone(spec) },
@@ -68,7 +66,7 @@ pub(crate) fn reconcile(draft: &mut Draft<'_>, service: &Service) {
         Some(Err(_)) => return,
         None => return forget(draft, &service.id),
     };
-    // Runs end first, so that they are not in the way of new ones.
+    // Finish existing runs first so that they do not block new ones.
     for run in job.open(&draft.state) {
         match run.state {
             RunState::Running | RunState::Stopping => shards::advance(draft, &job, Run::clone(&run)),
@@ -79,14 +77,14 @@ pub(crate) fn reconcile(draft: &mut Draft<'_>, service: &Service) {
     due::follow_clock(draft, &job);
     job.start_waiting(draft);
     job.prune(draft);
-    // The task of an outside scheduler is nothing but its run.
+    // An external scheduler's service exists only for its single run.
     let has_run = || job.record(&draft.state).runs > 0 && draft.state.runs_of(&service.id).is_empty();
     if scheduler_of(&service.spec).is_some() && has_run() {
         draft.delete(ObjectRef::Service(service.id.clone()));
     }
 }
 
-/// Removes the runs of a service that is gone, or is no job any more.
+/// Removes the runs of a service that was deleted or is no longer a job.
 pub(crate) fn forget(draft: &mut Draft<'_>, id: &ServiceId) {
     if draft.state.jobs.contains(id.as_str()) {
         draft.delete(ObjectRef::Job(id.clone()));
@@ -112,21 +110,21 @@ impl<'s> Job<'s> {
         }
     }
 
-    /// The runs that have not ended, the oldest first.
+    /// Returns the unfinished runs, oldest first.
     fn open(&self, state: &State) -> Vec<Arc<Run>> {
         let mut runs = state.runs_of(&self.service.id);
         runs.retain(|run| !run.state.has_ended());
         runs
     }
 
-    /// The open runs with which a new one would overlap.
+    /// Returns the unfinished runs that a new run would overlap.
     fn busy(&self, state: &State) -> Vec<Arc<Run>> {
         let mut runs = self.open(state);
         runs.retain(|run| run.state != RunState::Blocked);
         runs
     }
 
-    /// A run with the next number. It is not in the store yet.
+    /// Builds a run with the next number. The caller must store it.
     fn new_run(&self, draft: &mut Draft<'_>, cause: Cause, due: Timestamp) -> Run {
         let record = self.record(&draft.state);
         let number = record.runs + 1;
@@ -136,23 +134,24 @@ impl<'s> Job<'s> {
         Run { origin: Some(id.clone()), id, job_id, job, number, cause, due, ready_at: due, ..Run::default() }
     }
 
-    /// Why the job takes no new run now, if it is so.
+    /// Returns why the job cannot accept a new run, or `None` if it can.
     fn obstacle(&self, state: &State) -> Option<String> {
         let busy = self.busy(state);
         match busy.first() {
             _ if self.spec.is_stopped() => Some("the service is stopped".to_owned()),
             Some(run) if self.spec.overlap == Overlap::Skip => {
-                Some(format!("run {} has not ended", run.number))
+                Some(format!("run {} has not finished", run.number))
             }
-            _ => (busy.len() >= MAX_OPEN_RUNS).then(|| format!("{MAX_OPEN_RUNS} runs are open")),
+            _ => (busy.len() >= MAX_OPEN_RUNS)
+                .then(|| format!("{MAX_OPEN_RUNS} runs are already queued or running")),
         }
     }
 
-    /// Lets a run wait for its turn.
+    /// Queues a run, stopping earlier ones if the overlap policy is `Replace`.
     fn admit(&self, draft: &mut Draft<'_>, run: Run) {
         if self.spec.overlap == Overlap::Replace {
             for old in self.busy(&draft.state) {
-                stop(draft, &old, format!("run {} replaces it", run.number));
+                stop(draft, &old, format!("replaced by run {}", run.number));
             }
         }
         draft.put_run(Run { state: RunState::Waiting, reason: String::new(), ..run });
@@ -163,9 +162,7 @@ impl<'s> Job<'s> {
         let mut ahead = busy.iter().find(|run| run.state != RunState::Waiting).map(|run| run.number);
         for run in busy.iter().filter(|run| run.state == RunState::Waiting) {
             match ahead.filter(|_| self.spec.overlap != Overlap::Allow) {
-                _ if self.is_overdue(draft, run) => {
-                    self.miss(draft, Run::clone(run), "its turn did not come")
-                }
+                _ if self.is_overdue(draft, run) => self.miss(draft, Run::clone(run), "still queued"),
                 Some(_) => {}
                 None => {
                     ahead = Some(run.number);
@@ -180,16 +177,16 @@ impl<'s> Job<'s> {
     }
 
     fn miss(&self, draft: &mut Draft<'_>, run: Run, cause: &str) {
-        let reason = format!("it did not start within {}: {cause}", duration::format(self.spec.deadline));
+        let reason = format!("did not start within {}: {cause}", duration::format(self.spec.deadline));
         self.end(draft, run, RunState::Missed, reason);
     }
 
-    /// Leaves out a run because another one does its work. Other jobs follow that one.
+    /// Skips a run that another run supersedes, without triggering downstream jobs.
     fn skip(&self, draft: &mut Draft<'_>, run: Run, reason: String) {
         self.end(draft, Run { origin: None, ..run }, RunState::Skipped, reason);
     }
 
-    /// Ends a run, and tells the jobs that follow.
+    /// Finishes a run and propagates the result to downstream jobs.
     fn end(&self, draft: &mut Draft<'_>, run: Run, state: RunState, reason: String) {
         let mut record = self.record(&draft.state);
         record.failures =
@@ -201,7 +198,8 @@ impl<'s> Job<'s> {
         draft.put_run(run);
     }
 
-    /// Deletes old runs. Skipped ones are counted apart, or they would push out the run that was in their way.
+    /// Deletes old runs. Skipped runs are counted separately so that they cannot evict the run that blocked
+    /// them.
     fn prune(&self, draft: &mut Draft<'_>) {
         let (mut skipped, mut others) = (0, 0);
         for run in draft.state.runs_of(&self.service.id).iter().rev().filter(|run| run.state.has_ended()) {
@@ -219,7 +217,7 @@ impl<'s> Job<'s> {
     }
 }
 
-/// Tells an open run to stop. It ends when its tasks have.
+/// Requests that a run stop. It finishes once its tasks have exited.
 fn stop(draft: &mut Draft<'_>, run: &Run, reason: String) {
     if run.state < RunState::Stopping {
         draft.put_run(Run { state: RunState::Stopping, reason, ..run.clone() });

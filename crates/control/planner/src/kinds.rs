@@ -1,7 +1,7 @@
-//! The registered kinds of resources, and the writes that apply to all of them.
+//! Registry of resource kinds, and the write operations common to all of them.
 //!
-//! To add a kind, implement [`Resource`] and [`Admission`] for its spec, and add it to [`KINDS`]. That gives it
-//! storage, backups, events, watches, RBAC, OpenAPI, alerts for invalid values, and `gantry resource`.
+//! To add a kind, implement [`Resource`] and [`Admission`] for its spec, and add it to [`KINDS`]. That gives
+//! it storage, backups, events, watches, RBAC, OpenAPI, alerts for invalid values, and `gantry resource`.
 
 use crate::change::{Change, Precondition};
 use crate::error::{self, ValidationError};
@@ -25,7 +25,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// All kinds, by name.
+/// All registered kinds, sorted by name.
 pub static KINDS: &[Kind] = &[
     Kind::new::<Application>(),
     Kind::new::<Certificate>(),
@@ -41,13 +41,18 @@ pub static KINDS: &[Kind] = &[
 
 type Result<T, E = ValidationError> = std::result::Result<T, E>;
 
-/// The rules of a kind that depend on other objects. The leader applies them to every write of a client.
+/// Admission rules that depend on other objects. The leader applies them to every client write.
 pub trait Admission: Resource {
     /// Whether Gantry writes these resources itself, so that clients can only read and remove them.
     const IS_MANAGED: bool = false;
 
-    /// Checks a write, and returns the changes to other objects that belong in the same batch. `state` already
-    /// contains `new`.
+    /// Checks a write, and returns the changes to other objects that belong in the same batch. `state`
+    /// already contains `new`.
+    ///
+    /// # Errors
+    ///
+    /// Implementations fail if the write conflicts with the cluster state, for example by referring to an
+    /// unknown node. The default never fails.
     fn admit(
         _state: &State,
         _new: Typed<'_, Self>,
@@ -89,20 +94,22 @@ impl Admission for Volume {
         let (name, node) = (&new.metadata.name, &new.spec.node_id);
         if state.node(node).is_none() {
             return error::spec(format!(
-                "invalid volume {name}: NodeID: there is no node with the id {node:?}",
+                "invalid volume {name}: NodeID: no node with ID {node:?}",
                 node = node.as_str()
             ));
         }
         if volume_move::active(state, name).is_some() {
             return Err(ValidationError::Precondition(format!(
-                "bind volume {name}: it is being moved. Wait for that, or run `gantry volume move --cancel {name}`"
+                "cannot bind volume {name}: it is being moved; wait for the move to finish or run `gantry \
+                 volume move --cancel {name}`"
             )));
         }
         // A copy that was made before the writer stopped would lack its last writes.
         match old.filter(|old| old.node_id != *node).and_then(|old| volume::writer(state, name, &old.node_id))
         {
             Some((task, node)) => Err(ValidationError::Precondition(format!(
-                "bind volume {name}: service {} still uses it on node {}. To take the data along, use `gantry volume move`. Otherwise stop the service first",
+                "cannot bind volume {name}: service {} still uses it on node {}; stop the service first, \
+                 or use `gantry volume move` to move the data",
                 task.service_name, node.description.hostname
             ))),
             None => Ok(Vec::new()),
@@ -131,7 +138,7 @@ impl Admission for VolumeMove {
         volume_move::admit(state, new)
     }
 
-    /// A removal cancels the move, and it is too late for that once its services start on the target.
+    /// Blocks removal, which cancels the move, once the services are starting on the target.
     fn users(state: &State, name: &str) -> Vec<String> {
         let status = state.resources().get::<Self>(name).map(|item| item.status);
         let status =
@@ -159,7 +166,7 @@ impl Admission for FaultPolicy {
 }
 
 impl Admission for Class {
-    /// Services have a copy of their class's values, so they are updated with it.
+    /// Updates the services that use the class, since each holds a copy of its values.
     fn admit(state: &State, new: Typed<'_, Self>, _: Option<&Self>, now: Timestamp) -> Result<Vec<Change>> {
         // Each update counts in the quota that the next one is checked against.
         let (mut next, mut changes) = (state.clone(), Vec::new());
@@ -167,7 +174,9 @@ impl Admission for Class {
             let spec =
                 validate::service_spec(&next, service.spec.clone(), Some(service)).map_err(|error| {
                     let (class, service) = (&new.metadata.name, &service.spec.name);
-                    ValidationError::Precondition(format!("update class {class}: service {service}: {error}"))
+                    ValidationError::Precondition(format!(
+                        "cannot update class {class}: service {service}: {error}"
+                    ))
                 })?;
             let updated = edit::service_updated(service, service.version, spec, now)?;
             changes.push(Change::replace(Object::Service(Box::new(updated))));
@@ -188,22 +197,22 @@ impl Admission for Class {
 /// A kind of resource, with its type erased.
 #[derive(Debug)]
 pub struct Kind {
-    /// [`Resource::KIND`].
+    /// Name of the kind, from [`Resource::KIND`].
     pub name: &'static str,
-    /// [`Resource::NOUN`].
+    /// Display name for messages, from [`Resource::NOUN`].
     pub noun: &'static str,
-    /// [`Resource::DESCRIPTION`].
+    /// One-line description, from [`Resource::DESCRIPTION`].
     pub description: &'static str,
-    /// [`Resource::RBAC`].
+    /// RBAC kind that governs access, from [`Resource::RBAC`].
     pub rbac: gantry_rbac::Kind,
-    /// [`Admission::IS_MANAGED`].
+    /// Whether clients can only read and remove these resources. See [`Admission::IS_MANAGED`].
     pub is_managed: bool,
-    /// [`Resource::redact`].
+    /// Function that redacts sensitive fields. See [`Resource::redact`].
     pub redact: fn(&mut Value),
-    /// Its part of the OpenAPI document.
+    /// The kind's OpenAPI schema.
     pub schema: KindSchema,
     parse: fn(&StoredResource) -> Result<(), FieldError>,
-    /// Takes the states before and after the write, and the name.
+    /// Admission hook, called with the states before and after the write and the resource name.
     admit: fn(&State, &State, &str, Timestamp) -> Result<Vec<Change>>,
     users: fn(&State, &str) -> Vec<String>,
 }
@@ -227,11 +236,11 @@ impl Kind {
         }
     }
 
-    /// Checks what does not depend on other objects.
+    /// Validates a resource in isolation, without consulting other objects.
     ///
     /// # Errors
     ///
-    /// Names the resource and its first invalid field.
+    /// Returns [`ValidationError::Spec`] naming the first invalid field.
     pub fn check(&self, resource: &RawResource) -> Result<()> {
         (self.parse)(&StoredResource::new(resource.clone())).or_else(|error| {
             error::spec(format!("invalid {} {}: {error}", self.noun, resource.metadata.name))
@@ -248,13 +257,13 @@ impl Kind {
 ///
 /// # Errors
 ///
-/// Lists the kinds if there is no such one.
+/// Returns [`ValidationError::NoSuchResource`], listing the known kinds, if `name` is not registered.
 pub fn find(name: &str) -> Result<&'static Kind> {
     KINDS.iter().find(|kind| kind.name == name).ok_or_else(|| {
         let known: Vec<&str> = KINDS.iter().map(|kind| kind.name).collect();
         ValidationError::NoSuchResource {
-            noun: "kind of resource",
-            name: format!("{name} (there are: {})", known.join(", ")),
+            noun: "resource kind",
+            name: format!("{name} (available: {})", known.join(", ")),
         }
     })
 }
@@ -263,26 +272,26 @@ pub fn find(name: &str) -> Result<&'static Kind> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PutMode {
-    /// It must not exist.
+    /// The resource must not exist.
     Create,
-    /// It must exist.
+    /// The resource must exist.
     Update,
-    /// It is created or updated.
+    /// The resource is created or updated as needed.
     Apply,
 }
 
-/// Returns the changes that write a client's name, labels and spec. A new resource also gets the id in `wanted`.
-/// A resource that already has these labels and this spec is not written.
+/// Returns the changes that store the name, labels and spec of `wanted`, plus its ID if the resource is new.
+/// An unchanged resource is not rewritten.
 ///
 /// # Errors
 ///
-/// Fails if the kind is unknown or managed, if `mode` or the version in the metadata do not match the store, or if
+/// Fails if the kind is unknown or managed, if `mode` or the metadata version does not match the store, or if
 /// the resource is invalid.
 pub fn put(state: &State, wanted: &RawResource, mode: PutMode, now: Timestamp) -> Result<Vec<Change>> {
     let (kind, name) = (find(&wanted.kind)?, &wanted.metadata.name);
     if kind.is_managed {
         return error::spec(format!(
-            "write {} {name}: Gantry manages this kind; it can only be read and removed",
+            "cannot write {} {name}: Gantry manages this kind; it can only be read and removed",
             kind.noun
         ));
     }
@@ -330,12 +339,12 @@ pub fn put_status(state: &State, read: &RawResource) -> Result<Vec<Change>> {
     Ok(vec![Change::replace(stored.with_status(&read.status).into())])
 }
 
-/// Returns the changes that remove a resource, or that mark it for removal if it has finalizers. This works for a
-/// resource that no longer parses, too.
+/// Returns the changes that remove a resource, or that mark it for removal if it has finalizers. This works
+/// for a resource that no longer parses, too.
 ///
 /// # Errors
 ///
-/// Fails if it does not exist, or with the names of its users if it is in use.
+/// Fails if the kind or resource does not exist, or if services still use the resource.
 pub fn remove(state: &State, key: &ResourceKey, now: Timestamp) -> Result<Vec<Change>> {
     let kind = find(&key.kind)?;
     let resource = state.resources().raw(key).ok_or_else(|| kind.not_found(&key.name))?;
@@ -361,8 +370,8 @@ fn removal(resource: &RawResource, now: Timestamp) -> Option<Change> {
     Some(Change::replace(marked.into()))
 }
 
-/// Returns the changes that remove expired silences and resources whose owner is gone or whose finalizers are done, or
-/// else those that convert resources from the previous release's format.
+/// Returns the changes that remove expired silences, orphaned resources and resources whose finalizers have
+/// completed. If there are none, converts resources from the previous release's format instead.
 pub fn collect_garbage(state: &State, now: Timestamp) -> Vec<Change> {
     let resources = state.resources();
     let is_garbage = |metadata: &Metadata| {
@@ -380,7 +389,7 @@ pub fn collect_garbage(state: &State, now: Timestamp) -> Vec<Change> {
 pub fn invalid(state: &State) -> impl Iterator<Item = (ResourceKey, FieldError)> {
     state.resources().iter().filter_map(|stored| {
         let kind =
-            find(&stored.raw.kind).map_err(|_| FieldError::new("kind", "this release does not know it"));
+            find(&stored.raw.kind).map_err(|_| FieldError::new("kind", "not supported by this release"));
         Some((stored.raw.key(), kind.and_then(|kind| (kind.parse)(stored)).err()?))
     })
 }

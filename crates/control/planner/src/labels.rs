@@ -1,9 +1,11 @@
 //! The parsed labels of a stored service: its job, autoscaling and function settings.
 //!
-//! [`State`](crate::State) parses them when a service's spec is written or a snapshot is loaded. They are never
-//! stored. Labels that were valid when they were written may not parse after an upgrade or a restore, so errors are kept.
+//! [`State`](crate::State) parses them when a service's spec is written or a snapshot is loaded. They are
+//! never stored. Labels that were valid when they were written may not parse after an upgrade or a restore,
+//! so errors are kept.
 //!
-//! Handover, QoS class and owner labels are not here, because validation copies their values into the task template.
+//! Handover, QoS class and owner labels are not here, because validation copies their values into the task
+//! template.
 
 use crate::autoscaler::Policy;
 use gantry_model::function::Function;
@@ -12,7 +14,8 @@ use gantry_model::service::ServiceSpec;
 use std::error::Error;
 use std::sync::Arc;
 
-/// One group of labels: `None` if the service has none of them, and otherwise their value or the parser's error.
+/// One group of labels: `None` if the service has none of them, and otherwise their value or the parser's
+/// error.
 pub type Setting<T> = Option<Result<Arc<T>, Arc<ParseError>>>;
 
 /// The error of one of the parsers. It is only reported, so its type does not matter.
@@ -21,11 +24,11 @@ pub type ParseError = dyn Error + Send + Sync;
 /// The settings in the labels of a service and of its containers.
 #[derive(Debug)]
 pub struct ParsedLabels {
-    /// `gantry.job.*`.
+    /// Job settings from `gantry.job.*`.
     pub job: Setting<JobSpec>,
-    /// `gantry.scale.*`.
+    /// Autoscaling policy from `gantry.scale.*`.
     pub autoscaling: Setting<Policy>,
-    /// `gantry.function` and `gantry.function.*`.
+    /// Function settings from `gantry.function` and `gantry.function.*`.
     pub function: Setting<Function>,
 }
 
@@ -54,13 +57,13 @@ impl ParsedLabels {
         self.autoscaling.as_ref()?.as_ref().ok()
     }
 
-    /// Whether the autoscaler may remove the last task. Connections then wait until there is a new one, which a
-    /// stopped service does not get.
+    /// Returns whether the service can scale to zero, holding connections until a task starts. False for a
+    /// stopped service, which would never start one.
     pub(crate) fn scales_to_zero(&self, spec: &ServiceSpec) -> bool {
         !spec.is_stopped() && self.valid_autoscaling().is_some_and(|policy| policy.min == 0)
     }
 
-    /// Returns the jobs that this one follows.
+    /// Returns the job's upstream dependencies.
     pub(crate) fn dependencies(&self) -> impl Iterator<Item = &Dependency> {
         self.valid_job().into_iter().flat_map(|job| &job.after)
     }

@@ -1,37 +1,49 @@
-//! The cluster's state, and every cluster decision, as pure functions: no clock, no I/O, no async, no randomness.
+//! Cluster state and orchestration logic, as deterministic functions.
 //!
-//! | module | what it holds |
-//! |---|---|
-//! | [`object`], [`change`], [`state`] | the store's objects, the changes to them, and the state that results |
-//! | [`radix`], [`number_set`], [`table`] | values by number, sets of numbers, objects by id; all are cheap to copy |
-//! | [`index`], [`subnet`] | facts derived from the objects: tasks by service and node, loads, accounts, addresses in use |
-//! | [`labels`] | the job, autoscaling and function settings of a stored service |
-//! | `amounts`, `quota` | amounts of CPU, memory and storage; the limits of an owner |
-//! | `eligibility` | whether a node can accept or keep a task |
-//! | `unallocated` | why a service or a task has no address or port yet |
-//! | [`plan`] | snapshot + time → changes to propose |
-//! | [`application`] | deployments of applications, and their releases |
-//! | [`assignment`] | what one node needs to know |
-//! | [`status`] | the task counts of a service in lists; whether a task serves requests |
-//! | [`volume`] | the node that has the data of a task |
-//! | [`usage`] | which images, volumes, networks, secrets and configs must not be removed |
-//! | [`volume_move`] | the phases in which volumes and their services move to another node |
-//! | [`autoscaler`] | how many tasks a service needs for what is asked of it |
-//! | [`schedule`] | times by the clock |
-//! | [`job`] | the runs of jobs |
-//! | [`qos_class`] | quality classes, and the services that have them |
-//! | [`team`], [`offer`] | owners with their quotas and shares; room for the schedulers of others |
-//! | [`maintenance`] | times in which nodes have no tasks |
-//! | [`resource`], [`kinds`] | Gantry's own resources; the registered kinds, and writes to them |
-//! | [`upgrade`] | resources in a cluster that may still return to the previous release |
-//! | [`fault`] | whom faults on purpose hit, within their budgets; their reports |
-//! | [`lease`], [`clock`] | when a singleton has certainly stopped; what time it is when clocks differ |
-//! | [`live_migration`] | a running task goes to another node |
-//! | [`failure_detector`] | whether a silent node is dead |
-//! | [`membership`] | which managers leave the store's membership; the manager status of nodes |
-//! | [`acme`] | which certificates to order, and when |
-//! | [`validate`], [`error`] | checks of what clients send; why a request is refused |
-//! | [`write`](mod@write) | the checks and the result of writing a service |
+//! The crate reads no clock, draws no randomness and has no async code: callers pass in the time and an
+//! [`Ids`] generator. [`State`] holds all cluster objects and is cheap to clone. The leader's [`Planner`]
+//! turns a state into a [`Plan`], a batch of [`Change`]s that every manager applies atomically with
+//! [`State::apply`]. An [`Assigner`] then derives the [`Assignment`] for each node.
+//!
+//! # Modules
+//!
+//! - State: [`object`], [`change`], [`state`], [`index`], [`labels`] and [`init`].
+//! - Data structures: [`table`], [`radix`], [`number_set`] and [`subnet`].
+//! - Client requests: [`find`], [`validate`], [`edit`], [`write`](mod@write) and [`error`].
+//! - Planning: [`plan`](mod@plan) runs the private `allocator`, `orchestrator` and `scheduler`.
+//! - Derived views: [`assignment`](mod@assignment), [`status`] and [`usage`].
+//! - Workloads: [`application`], [`job`], [`schedule`], [`autoscaler`] and [`live_migration`].
+//! - Volumes: [`volume`] and [`volume_move`].
+//! - Multi-tenancy: [`team`], [`qos_class`] and [`offer`].
+//! - Nodes and managers: [`failure_detector`], [`lease`], [`clock`], [`membership`] and [`maintenance`].
+//! - Gantry-specific resources: [`resource`], [`kinds`], [`acme`], [`fault`] and [`silence`].
+//! - Compatibility with the previous release: [`upgrade`].
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_model::id::NodeId;
+//! use gantry_model::node::Node;
+//! use gantry_model::service::{ServiceMode, ServiceSpec};
+//! use gantry_planner::{Change, ClusterRecord, Ids, Object, Planner, State, edit, init};
+//!
+//! let now = jiff::Timestamp::UNIX_EPOCH;
+//! let mut ids = Ids::new([1; 32]);
+//! let mut state = State::default();
+//!
+//! let node = Node { id: NodeId::parse("node1").unwrap(), ..Node::default() };
+//! let cluster = init::cluster_created(ClusterRecord::default(), node, ids.network());
+//! state.apply(1, now, &cluster).unwrap();
+//!
+//! let mode = ServiceMode::Replicated { replicas: 3 };
+//! let spec = ServiceSpec { name: "web".into(), mode, ..ServiceSpec::default() };
+//! let service = edit::service_created(ids.service(), spec);
+//! state.apply(2, now, &[Change::create(Object::Service(Box::new(service)))]).unwrap();
+//!
+//! let plan = Planner::default().plan(&state, now, &mut ids);
+//! state.apply(3, now, &plan.changes).unwrap();
+//! assert_eq!(state.tasks().len(), 3);
+//! ```
 
 pub mod acme;
 mod allocator;

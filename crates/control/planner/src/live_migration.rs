@@ -1,8 +1,9 @@
-//! Moves: a running task goes to another node with its memory and its addresses (docs/handover.md).
+//! Live migration of a running task, with its memory and addresses, to another node (docs/handover.md).
 //!
-//! A task never changes its node, so a move makes a second task with the same addresses. That one *arrives*: it is prepared, but
-//! belongs to no slot, and gets no packet. A manager carries the memory over. Then one batch tells the old task to stop and the
-//! new one to run. Until then the move can be given up, and the old task has noticed nothing but a pause.
+//! A task never changes nodes, so a migration creates a target task with the same addresses. The target is
+//! prepared but occupies no slot and receives no traffic. After a manager transfers the memory, one batch
+//! stops the source task and starts the target. Until then, the migration can be aborted, and the source is
+//! only paused temporarily.
 
 use crate::change::Change;
 use crate::draft::Draft;
@@ -20,24 +21,28 @@ use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the other node may take to prepare the new task, …
+/// Timeout for the target node to prepare the new task.
 pub const PREPARE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// … and the longest time for which the old one may be frozen.
+/// Maximum time for which the source task may be frozen.
 pub const MAX_FREEZE_DURATION: Duration = Duration::from_secs(10 * 60);
-/// After this time the manager that carries the move out is certainly dead.
+/// Age at which a migration is abandoned, because the manager driving it must have died.
 const ABANDONED_AFTER: Duration = Duration::from_secs(20 * 60);
 
-/// Whether a task is the new one of a move that is neither finished nor given up.
+/// Returns whether a task is the target of a migration in progress.
 pub fn arrives(task: &Task) -> bool {
     task.moved_from.is_some() && task.desired_state <= TaskState::Ready
 }
 
-/// The task from which this one has moved, if that still has the addresses.
+/// Returns a migration's source task if it still holds the addresses.
 pub(crate) fn holder<'s>(state: &'s State, task: &Task) -> Option<&'s Arc<Task>> {
     state.task(&task.moved_from.as_ref()?.task).filter(|old| is_live(old))
 }
 
-/// Finds the task to move: by its id or name, as `web.2`, or by the name of a service with one task.
+/// Finds the task to migrate by ID, name, slot (`web.2`), or the name of a single-task service.
+///
+/// # Errors
+///
+/// Fails if no task or more than one matches.
 pub fn find_task(state: &State, name: &str) -> Result<Arc<Task>, ValidationError> {
     let numbered =
         name.rsplit_once('.').and_then(|(service, slot)| Some((service, slot.parse::<u64>().ok()?)));
@@ -56,7 +61,12 @@ pub fn find_task(state: &State, name: &str) -> Result<Arc<Task>, ValidationError
     }
 }
 
-/// Begins a move, whose new task gets the id `fresh`. An earlier move of the same task is given up.
+/// Returns the changes that start a migration with `fresh` as the target task's ID. Aborts any earlier
+/// migration of the same task.
+///
+/// # Errors
+///
+/// Fails if the task or node cannot be found, the task cannot be migrated, or the node cannot run it.
 pub fn begin(
     state: &State,
     task: &TaskId,
@@ -66,8 +76,8 @@ pub fn begin(
 ) -> Result<Vec<Change>, ValidationError> {
     let (old, node) = (find::task(state, task.as_str())?, find::node(state, node)?);
     let reason = match state.service(&old.service_id) {
-        None => Some("it belongs to no service".to_owned()),
-        Some(_) if old.node_id == node.id => Some("it runs there already".to_owned()),
+        None => Some("it does not belong to a service".to_owned()),
+        Some(_) if old.node_id == node.id => Some("it is already running on that node".to_owned()),
         Some(service) => obstacle(state, service, &old).map(str::to_owned),
     };
     if let Some(reason) = reason.or_else(|| scheduler::why_not(state, &old, &node)) {
@@ -86,14 +96,12 @@ fn obstacle(state: &State, service: &Service, task: &Task) -> Option<&'static st
     };
     Some(match () {
         () if !matches!(service.spec.mode, ServiceMode::Replicated { .. }) || job::is_job(&service.spec) => {
-            "only tasks of replicated services move, and none of jobs"
+            "only tasks of replicated services that are not jobs can be migrated"
         }
-        () if state.labels(&service.id).function.is_some() => "a function has no memory to move",
-        () if task.spec.singleton => "a singleton never runs on two nodes, not even for a moment",
-        () if !task.spec.handover.is_empty() => {
-            "its sockets and the folder of its hand-overs belong to its node"
-        }
-        () if !is_live(task) || task.status.state != TaskState::Running => "it does not run",
+        () if state.labels(&service.id).function.is_some() => "a function has no state to migrate",
+        () if task.spec.singleton => "a singleton must never run on two nodes, even briefly",
+        () if !task.spec.handover.is_empty() => "its sockets and handover directory are tied to its node",
+        () if !is_live(task) || task.status.state != TaskState::Running => "it is not running",
         () if state.tasks_of_service(&service.id).any(is_rival) => "it is being replaced",
         () => return None,
     })
@@ -102,7 +110,7 @@ fn obstacle(state: &State, service: &Service, task: &Task) -> Option<&'static st
 fn successor(old: &Task, now: Timestamp) -> Task {
     let container = old.status.container_status.iter().flat_map(|container| container.names());
     let hostname = container.map(str::to_owned).next().unwrap_or_default();
-    // The tasks of a slot are ordered by this time.
+    // Tasks in a slot are ordered by creation time, so the new task must be strictly later.
     let later = old.created_at.map(|created| created.after(Duration::from_nanos(1)));
     Task {
         created_at: later.max(Some(now.into())),
@@ -125,12 +133,16 @@ fn successor(old: &Task, now: Timestamp) -> Task {
     }
 }
 
-/// Finishes a move whose new task has the memory.
+/// Returns the changes that complete a migration after the memory has been transferred.
+///
+/// # Errors
+///
+/// Returns [`ValidationError::Precondition`] if the target task is not ready or either task has been stopped.
 pub fn finish(state: &State, task: &TaskId) -> Result<Vec<Change>, ValidationError> {
     let new = state.task(task).filter(|new| arrives(new) && new.status.state == TaskState::Ready);
     let Some(old) = new.and_then(|new| holder(state, new)) else {
         return Err(ValidationError::Precondition(
-            "an update or another move has stopped one of the two tasks".to_owned(),
+            "the source or target task was stopped by an update or another migration".to_owned(),
         ));
     };
     Ok(vec![
@@ -139,20 +151,24 @@ pub fn finish(state: &State, task: &TaskId) -> Result<Vec<Change>, ValidationErr
     ])
 }
 
-/// Gives a move up. It is an error if it is finished.
+/// Returns the changes that abort a migration.
+///
+/// # Errors
+///
+/// Returns [`ValidationError::Precondition`] if the migration has already completed.
 pub fn abort(state: &State, task: &TaskId) -> Result<Vec<Change>, ValidationError> {
     match state.task(task).filter(|new| new.moved_from.is_some()) {
         Some(new) if arrives(new) => {
             Ok(vec![Change::Desire { task: task.clone(), state: TaskState::Remove }])
         }
         Some(new) if holder(state, new).is_none() && new.desired_state < TaskState::Remove => {
-            Err(ValidationError::Precondition("the move is finished".to_owned()))
+            Err(ValidationError::Precondition("the migration has already completed".to_owned()))
         }
         _ => Ok(Vec::new()),
     }
 }
 
-/// Gives up the moves of a service that can't be finished any more.
+/// Aborts a service's migrations that can no longer complete.
 pub(crate) fn reconcile(draft: &mut Draft<'_>, service: &ServiceId) {
     let all: Vec<Arc<Task>> =
         draft.state.tasks_of_service(service).filter(|task| arrives(task)).cloned().collect();

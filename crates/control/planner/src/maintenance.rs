@@ -1,4 +1,4 @@
-//! Maintenance windows: times in which nodes have no tasks (docs/teams.md).
+//! Maintenance windows: scheduled periods during which nodes are drained (docs/teams.md).
 //!
 //! ```text
 //!  active ─► paused ─► drained ─────────────────► active
@@ -6,8 +6,9 @@
 //!                                start            end
 //! ```
 //!
-//! The planner writes the phase into the node, beside the availability that the operator has set. The stricter one counts. So
-//! neither overwrites the other, and a new leader needs nothing but the windows and the time.
+//! The planner stores the phase on the node separately from the operator-set availability, and the stricter
+//! of the two applies. Neither overwrites the other, and a new leader needs only the windows and the current
+//! time.
 
 mod window;
 
@@ -20,16 +21,16 @@ use gantry_model::node::{Availability, Maintenance, Node, WindowView};
 use jiff::Timestamp;
 use std::cmp::Reverse;
 
-/// Brings the nodes into the phases of their windows. It remembers what it has worked out, which only saves time.
+/// Reconciler that applies maintenance phases to nodes. Its fields are only a cache.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WindowReconciler {
-    /// The state of the resources from which `open` comes, and the time.
+    /// Resource index and time at which `open` was computed.
     read: Option<(u64, Timestamp)>,
-    /// When a window gets into its next phase.
+    /// Time of the next phase transition in any window.
     until: Option<Timestamp>,
-    /// The windows that act now.
+    /// The windows currently in effect.
     open: Vec<(Window, Maintenance)>,
-    /// The state of the nodes in which all of them agreed with `open`.
+    /// Node index at which all nodes last matched `open`.
     agreed: Option<u64>,
 }
 
@@ -40,12 +41,13 @@ impl WindowReconciler {
         if !is_current || self.until.is_some_and(|until| until <= now) {
             self.read(&draft.state, now);
         }
-        // Nobody else puts a node into maintenance, so without open windows their changes do not matter.
+        // Only this reconciler puts nodes into maintenance, so node changes are irrelevant while no window is
+        // open.
         let nodes = indexes.nodes_touched;
         if !self.agreed.is_some_and(|agreed| self.open.is_empty() || agreed == nodes) {
             let changed: Vec<Node> =
                 draft.state.nodes().iter().filter_map(|node| self.changed(node)).collect();
-            // The plan may be refused, so only the next one can tell.
+            // The plan may be rejected, so cache the result only once a pass finds nothing to change.
             self.agreed = changed.is_empty().then_some(nodes);
             changed.into_iter().for_each(|node| draft.put_node(node));
         }
@@ -77,7 +79,7 @@ impl WindowReconciler {
     }
 }
 
-/// All windows by name.
+/// Returns the API representation of all windows, sorted by name.
 pub fn views(state: &State, now: Timestamp) -> Vec<WindowView> {
     let show = |window: &Window| {
         let covered = state.nodes().iter().filter(|node| window.covers(node));
@@ -95,8 +97,8 @@ pub fn views(state: &State, now: Timestamp) -> Vec<WindowView> {
     all
 }
 
-/// Refuses a window that can't be meant: its time is past, or it names a node that does not exist. What it said before is not
-/// checked again.
+/// Rejects a window that lies entirely in the past, never ends, or names an unknown node. An unchanged
+/// schedule may be in the past, and an unchanged node list is not rechecked.
 pub(crate) fn check(
     state: &State,
     window: &Window,
@@ -106,12 +108,14 @@ pub(crate) fn check(
     let (name, wanted) = (&window.name, &window.settings);
     let is_new = |key: &str| old.is_none_or(|old| old.settings.get(key) != wanted.get(key));
     if is_new("schedule") && window.phase(now).is_none() {
-        return error::spec(format!("invalid maintenance window {name}: schedule: all its times are past"));
+        return error::spec(format!(
+            "invalid maintenance window {name}: schedule: all occurrences are in the past"
+        ));
     }
     if window.never_ends(now) {
         return error::spec(format!(
-            "invalid maintenance window {name}: schedule: its times follow each other within pause, drain and duration, so the \
-             nodes would not be active in between"
+            "invalid maintenance window {name}: schedule: occurrences must be further apart than pause + \
+             drain + duration, or the nodes would not be active in between"
         ));
     }
     match window.unknown_node(state).filter(|_| is_new("nodes")) {

@@ -1,15 +1,15 @@
-//! Decides which managers leave the store's membership, and which manager status each node shows.
+//! Reconciles Raft membership with node roles, and node manager status with the membership.
 
 use crate::state::State;
 use gantry_model::id::NodeId;
 use gantry_model::node::{ManagerStatus, NodeRole, Reachability};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What one leader remembers about the managers.
+/// Membership state that a leader keeps during its term.
 #[derive(Debug)]
 pub struct Membership {
     own: NodeId,
-    /// The nodes that have a manager status. Only the leader writes it, so other nodes need not be checked.
+    /// Nodes that have a manager status. Only the leader writes that status, so other nodes need no check.
     listed: BTreeSet<NodeId>,
 }
 
@@ -18,33 +18,33 @@ pub struct Membership {
 pub struct Members {
     /// The address of each member.
     pub addresses: BTreeMap<NodeId, String>,
-    /// The members that may lead.
+    /// The voting members.
     pub voters: BTreeSet<NodeId>,
-    /// The members that answer.
+    /// The members that respond to the leader.
     pub reachable: BTreeSet<NodeId>,
-    /// Whether the leader reaches the store, but most nodes do not reach the leader.
+    /// Whether most nodes cannot reach the leader even though it has quorum.
     pub is_cut_off: bool,
 }
 
-/// What the leader does about the membership.
+/// A membership action for the leader to perform.
 #[derive(Debug)]
 pub enum Action {
     /// Removes a demoted or deleted manager from the store's members.
     Remove(NodeId),
     /// Writes a node's manager status.
     SetStatus(NodeId, Option<ManagerStatus>),
-    /// Lets another manager lead.
+    /// Transfers leadership to another manager.
     HandOver,
 }
 
 impl Membership {
-    /// Starts the term of the leader `own`.
+    /// Creates the state for a new term of leader `own`.
     pub fn new(state: &State, own: NodeId) -> Self {
         let listed = state.nodes().iter().filter(|node| node.manager_status.is_some());
         Self { own, listed: listed.map(|node| node.id.clone()).collect() }
     }
 
-    /// Returns what makes the members match the nodes' roles, and the nodes' statuses match the members.
+    /// Returns the actions that align the membership with node roles, and node statuses with the membership.
     pub fn plan(&mut self, state: &State, members: &Members) -> Vec<Action> {
         let is_unwanted =
             |id: &&NodeId| state.node(id).is_none_or(|node| node.spec.role != NodeRole::Manager);
@@ -55,7 +55,8 @@ impl Membership {
             let is_voter = members.voters.contains(&node.id);
             let addr = match is_voter {
                 true => members.addresses.get(&node.id),
-                // A repair or a restore has left it behind. It may lead a generation of its own, so its address must stay known.
+                // A repair or restore dropped this manager. It may lead a separate store generation, so keep
+                // its address.
                 false if node.spec.role == NodeRole::Manager => {
                     node.manager_status.as_ref().map(|it| &it.addr)
                 }

@@ -1,14 +1,14 @@
-//! A sorted set of small numbers: the handles of a service's tasks, of a node's tasks, or of waiting tasks.
+//! A copy-on-write sorted set of integers, used for sets of object handles.
 //!
-//! The numbers are kept in chunks. Copies share a chunk until one of them writes to it. Most numbers arrive
-//! in ascending order, so chunks fill up.
+//! Numbers are stored in chunks that clones share until one of them writes. Most numbers are inserted in
+//! ascending order, which keeps chunks full.
 
 use std::sync::Arc;
 
-/// Most numbers in a chunk. Copying this many costs no more than allocating the memory for them.
+/// Maximum chunk size. Copying a chunk of this size costs no more than allocating it.
 const MAX_CHUNK_LEN: usize = 256;
 
-/// A sorted set of numbers.
+/// A sorted set of integers that is cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct NumberSet {
     chunks: Arc<Vec<Arc<Vec<u32>>>>,
@@ -16,37 +16,37 @@ pub struct NumberSet {
 }
 
 impl NumberSet {
-    /// How many numbers there are.
+    /// Returns the number of elements.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether the set is empty.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Whether a number is in the set.
+    /// Returns whether the set contains `number`.
     pub fn contains(&self, number: u32) -> bool {
         self.chunks.get(self.chunk_of(number)).is_some_and(|chunk| chunk.binary_search(&number).is_ok())
     }
 
-    /// All numbers in ascending order.
+    /// Iterates over the numbers in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = u32> {
         self.chunks.iter().flat_map(|chunk| chunk.iter().copied())
     }
 
-    /// The greatest number.
+    /// Returns the largest number.
     pub fn last(&self) -> Option<u32> {
         self.chunks.last()?.last().copied()
     }
 
-    /// The smallest number.
+    /// Returns the smallest number.
     pub fn first(&self) -> Option<u32> {
         self.chunks.first()?.first().copied()
     }
 
-    /// Adds a number. Returns whether it is new.
+    /// Adds a number and returns whether it was newly inserted.
     pub fn insert(&mut self, number: u32) -> bool {
         let place = self.chunk_of(number);
         let inserted = if place == self.chunks.len() { self.append(number) } else { self.put(place, number) };
@@ -54,7 +54,7 @@ impl NumberSet {
         inserted
     }
 
-    /// Removes a number. Returns whether it was there.
+    /// Removes a number and returns whether it was present.
     pub fn remove(&mut self, number: u32) -> bool {
         let place = self.chunk_of(number);
         let Some(Ok(within)) = self.chunks.get(place).map(|chunk| chunk.binary_search(&number)) else {
@@ -70,7 +70,7 @@ impl NumberSet {
         true
     }
 
-    /// The first chunk that ends with this number or a greater one.
+    /// Returns the index of the first chunk whose last element is at least `number`.
     fn chunk_of(&self, number: u32) -> usize {
         self.chunks.partition_point(|chunk| chunk.last().is_none_or(|last| *last < number))
     }
@@ -98,7 +98,7 @@ impl NumberSet {
     }
 }
 
-/// Two sets are equal if they contain the same numbers, however these are split into chunks.
+/// Compares elements, ignoring chunk boundaries.
 impl PartialEq for NumberSet {
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.iter().eq(other.iter())

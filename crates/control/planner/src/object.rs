@@ -1,4 +1,4 @@
-//! The objects of the store, and the names by which a change refers to them.
+//! Stored object types and references to them.
 
 use crate::table::Keyed;
 use gantry_model::empty_as_none;
@@ -17,16 +17,16 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A network of the cluster.
+/// A cluster-scoped network.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ClusterNetwork {
-    /// The part that clients see. The allocator fills in the subnets and gateways of `spec.ipam.config`.
+    /// The API representation. The allocator fills in the subnets and gateways of `spec.ipam.config`.
     #[serde(flatten)]
     pub network: Network,
-    /// Version.
+    /// Object version, for optimistic concurrency control.
     pub version: Version,
-    /// When it last changed.
+    /// Time of the last update.
     #[serde(with = "empty_as_none")]
     pub updated_at: Option<Time>,
     /// VXLAN network identifier; 0 until the allocator assigns one.
@@ -35,22 +35,22 @@ pub struct ClusterNetwork {
 }
 
 impl ClusterNetwork {
-    /// The drivers with which every node can make a network of the cluster itself.
+    /// Built-in drivers whose networks each node creates locally.
     pub(crate) const NODE_LOCAL_DRIVERS: [&str; 3] = ["macvlan", "ipvlan", "bridge"];
 
-    /// Whether each node makes this network itself, with its own addresses, as for macvlan. Then there is
-    /// nothing to allocate, and services have no virtual address in it.
+    /// Returns whether the network is node-local, like macvlan. Nodes assign the addresses on such networks,
+    /// and services get no virtual IP.
     pub fn is_of_nodes(&self) -> bool {
         !matches!(self.network.spec.driver.as_str(), "" | "overlay")
     }
 
-    /// The plug-in with which each node makes the network, unless its driver is built in.
+    /// Returns the network's driver plugin, or `None` for a built-in driver.
     pub fn plugin(&self) -> Option<&str> {
         let driver = self.network.spec.driver.as_str();
         (self.is_of_nodes() && !Self::NODE_LOCAL_DRIVERS.contains(&driver)).then_some(driver)
     }
 
-    /// Whether the network has its VNI and subnets, so that tasks can join.
+    /// Returns whether the network has its VNI and subnets, so that tasks can join.
     pub fn is_allocated(&self) -> bool {
         let subnets = &self.network.spec.ipam.config;
         self.is_of_nodes()
@@ -60,17 +60,17 @@ impl ClusterNetwork {
     }
 }
 
-/// The cluster itself, with the data that only managers may know.
+/// The cluster object, including manager-only secrets.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ClusterRecord {
-    /// The part that clients see.
+    /// The API representation.
     pub cluster: Cluster,
     /// Keys and tokens.
     pub secrets: ClusterSecrets,
 }
 
-/// Keys and tokens of the cluster. The planner carries them and never looks inside.
+/// Cluster keys and tokens, opaque to the planner.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ClusterSecrets {
@@ -80,9 +80,9 @@ pub struct ClusterSecrets {
     pub ca_key: String,
     /// Join tokens.
     pub join_tokens: JoinTokens,
-    /// Unlock key of the managers' disks; empty if there is none.
+    /// Key that unlocks the managers' encrypted storage, or empty if none is set.
     pub unlock_key: String,
-    /// Other data that the crate `cluster` keeps here.
+    /// Additional values owned by `gantry_cluster`.
     pub other: BTreeMap<String, String>,
 }
 
@@ -92,7 +92,7 @@ impl fmt::Debug for ClusterSecrets {
     }
 }
 
-/// One object of the store.
+/// An object in the store.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Object {
     /// The cluster. There is exactly one.
@@ -113,14 +113,14 @@ pub enum Object {
     Job(Box<JobRecord>),
     /// A run of a job.
     Run(Box<Run>),
-    /// A record about people and rights.
+    /// An access control record.
     Right(Box<Entry>),
     /// One of Gantry's own resources, of any kind.
     Resource(Box<RawResource>),
 }
 
 impl Object {
-    /// The reference to this object.
+    /// Returns the [`ObjectRef`] that identifies this object.
     pub fn reference(&self) -> ObjectRef {
         match self {
             Self::Cluster(_) => ObjectRef::Cluster,
@@ -137,7 +137,7 @@ impl Object {
         }
     }
 
-    /// The version that the object carries.
+    /// Returns the object's version.
     pub fn version(&self) -> Version {
         match self {
             Self::Cluster(record) => record.cluster.version,
@@ -176,7 +176,7 @@ pub enum ObjectRef {
     Job(ServiceId),
     /// A run of a job.
     Run(RunId),
-    /// A record about people and rights, by its key.
+    /// An access control record, by key.
     Right(String),
     /// One of Gantry's own resources.
     Resource(ResourceKey),

@@ -1,15 +1,14 @@
-//! Offers: schedulers of others choose nodes for their own tasks, as with Mesos (docs/teams.md).
+//! Mesos-style resource offers, which let external schedulers place their own tasks (docs/teams.md).
 //!
-//! | module | what it decides |
-//! |---|---|
-//! | `capacity` | what is free for an owner |
-//! | `session` | what a subscriber is told: offers, their ends, and the states of its tasks |
-//! | `launch` | whether the leader takes tasks |
-//! | `report` | the state of a task |
+//! - `capacity` computes the resources available to an owner.
+//! - `session` generates a subscriber's events: offers, rescinds and task updates.
+//! - `launch` validates and accepts tasks.
+//! - `report` derives task states.
 //!
-//! Offers are optimistic. They follow from the state, bind nothing, and are not in the store. So a scheduler that hoards them or
-//! dies harms nobody. A task is a transient job with one run, and the planner alone gives it its node. So two schedulers can't both
-//! get the same room, and quotas and shares hold as for every task.
+//! Offers are optimistic: they are derived from the state, reserve nothing and are not stored, so a scheduler
+//! that hoards them or crashes blocks no one. Each task is a transient job with one run, and only the planner
+//! assigns it to a node. Capacity therefore cannot be allocated twice, and quotas and fair shares apply as
+//! usual.
 
 mod capacity;
 mod launch;
@@ -24,23 +23,27 @@ pub use session::{Session, SubscribeRequest};
 use gantry_model::names::InvalidName;
 use gantry_model::team;
 
-/// The name of the job that stands for a task.
+/// Returns the name of the job that backs a scheduler's task.
 fn job_name(scheduler: &str, task: &str) -> String {
     format!("{scheduler}_{task}")
 }
 
-/// Why [`check_names`] fails.
+/// An error from [`check_names`].
 #[derive(Debug, thiserror::Error)]
 pub enum NameError {
-    /// This name of a scheduler is invalid.
-    #[error("invalid name {0:?} of a scheduler: expected up to 40 letters, digits and `-`")]
+    /// The scheduler name is invalid.
+    #[error("invalid scheduler name {0:?}: expected up to 40 letters, digits and `-`")]
     Scheduler(String),
     /// The name of the owner is invalid.
     #[error("invalid owner: {0}")]
     Owner(InvalidName),
 }
 
-/// Checks the names of a scheduler and of its owner, which may be empty.
+/// Validates a scheduler name and an owner name. The owner may be empty.
+///
+/// # Errors
+///
+/// Fails if either name is too long or contains invalid characters, or if the scheduler name is empty.
 pub fn check_names(scheduler: &str, owner: &str) -> Result<(), NameError> {
     if team::check_name(scheduler).is_err() || scheduler.contains(['_', '.']) {
         return Err(NameError::Scheduler(scheduler.to_owned()));

@@ -1,5 +1,5 @@
-//! The orchestrators decide which tasks a service has. There is one module for each kind of service, and all
-//! of them work on slots.
+//! Orchestrators, which create and stop a service's tasks. There is one per service mode, and all operate on
+//! slots.
 
 mod evict;
 mod gate;
@@ -21,13 +21,13 @@ use gantry_model::job::is_transient;
 use gantry_model::service::{Service, ServiceMode};
 use std::sync::Arc;
 
-/// Moves the tasks of one service towards its specification.
+/// Reconciles a service's tasks with its spec.
 pub fn orchestrate(draft: &mut Draft<'_>, service: &Arc<Service>) {
     if is_transient(&service.spec) {
         return reap::reap_persistent(draft, &service.id);
     }
     crate::live_migration::reconcile(draft, &service.id);
-    // Validation refuses bad constraints. If there is one nevertheless, no node meets it.
+    // Validation rejects invalid constraints. If one was stored anyway, no node can match it.
     let Ok(constraints) = Constraints::parse(&service.spec.task_template.placement.constraints) else {
         return;
     };

@@ -1,4 +1,4 @@
-//! A plan is the leader's next proposal: the changes that follow from a snapshot and a time.
+//! The planning pass, which derives the leader's next batch of changes from a state snapshot and the time.
 
 use crate::allocator::{allocate_endpoint, allocate_networks, number_nodes};
 use crate::draft::{Draft, Plan};
@@ -19,11 +19,13 @@ use gantry_resources::volume::Volume;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// When all services have to be looked at, one plan takes only so many of the jobs that are not due.
+/// Maximum number of not-yet-due jobs that one plan visits during a full scan.
 const MAX_JOBS_PER_PLAN: usize = 5000;
 
-/// Makes plans, and remembers which services it can skip until something about them changes. The memory only
-/// saves time: a new planner makes the same decisions, though among very many jobs it needs several plans for them.
+/// An incremental planner that skips unchanged services.
+///
+/// The cache only affects performance. A new planner makes the same decisions, although with very many jobs
+/// it needs several passes.
 #[derive(Debug, Clone, Default)]
 pub struct Planner {
     memory: Option<PlanCache>,
@@ -33,7 +35,7 @@ pub struct Planner {
     last: Option<Timestamp>,
 }
 
-/// The result of a plan without changes, at this index.
+/// The cached result of a planning pass that produced no changes.
 #[derive(Debug, Clone)]
 struct IdleResult {
     index: u64,
@@ -41,23 +43,23 @@ struct IdleResult {
     wake_at: Option<Timestamp>,
 }
 
-/// The objects at the time of the last plan. A later state shares all unchanged parts with them, so the
-/// differences are found without looking at the rest.
+/// A snapshot from the last planning pass. Later states share unchanged structure with it, which makes
+/// diffing cheap.
 #[derive(Debug, Clone)]
 struct PlanCache {
     groups: Table<TaskGroup>,
     nodes: Table<Node>,
     resources: Resources,
     networks_touched: u64,
-    /// Services that wait for something or had changes in the last plan, which may have been refused.
+    /// Services to revisit because they are blocked, or were changed by a plan that may have been rejected.
     unfinished: BTreeSet<ServiceId>,
-    /// When to look at services again even if nothing changes.
+    /// Times at which to revisit services even if nothing changes.
     wakes: Wakes,
-    /// Jobs that have yet to be looked at, with their next times, the earliest last.
+    /// Jobs remaining in the full scan, with their next scheduled times, earliest last.
     unseen: Vec<(Timestamp, ServiceId)>,
 }
 
-/// Wake-up times by service, and services by time.
+/// Wakeup times, indexed by service and by time.
 #[derive(Debug, Clone, Default)]
 struct Wakes {
     from_state: BTreeMap<ServiceId, Timestamp>,
@@ -87,7 +89,7 @@ impl Wakes {
 }
 
 impl Planner {
-    /// Makes the next plan.
+    /// Computes the next batch of changes for `state` at time `now`.
     pub fn plan(&mut self, state: &State, now: Timestamp, ids: &mut Ids) -> Plan {
         if state.cluster().is_none() {
             return Plan::default();
@@ -96,7 +98,7 @@ impl Planner {
             return Plan { changes: Vec::new(), wake_at: rest.wake_at };
         }
         if self.last.replace(now).is_some_and(|last| last.duration_since(now) > job::CLOCK_JUMP_THRESHOLD) {
-            // The times at which services are looked at again come from a wrong clock.
+            // The clock jumped backward, so the cached wakeup times are invalid.
             self.memory = None;
         }
         let mut draft = Draft::new(state, now, ids);
@@ -152,7 +154,7 @@ impl Planner {
 }
 
 impl IdleResult {
-    /// Whether there is still nothing to do.
+    /// Returns whether the cached result is still valid.
     fn holds(&self, state: &State, now: Timestamp) -> bool {
         self.index == state.index() && self.now <= now && self.wake_at.is_none_or(|at| at > now)
     }
@@ -180,8 +182,8 @@ impl PlanCache {
         self.wakes.set(service, wake_at);
     }
 
-    /// Begins to look at all services, including removed ones that still have tasks. Returns those that can't wait. Jobs follow in
-    /// the order of their times, so that a hundred thousand do not hold up the one that is due.
+    /// Starts a full scan, including removed services that still have tasks, and returns the services to
+    /// visit immediately. Idle jobs are queued by scheduled time so that they cannot delay a job that is due.
     fn begin_anew(&mut self, state: &State) -> BTreeSet<ServiceId> {
         self.unseen =
             state.jobs.iter().map(|job| (job.next.unwrap_or(Timestamp::MAX), job.id.clone())).collect();
@@ -191,7 +193,7 @@ impl PlanCache {
         others.chain(state.open_runs().map(|run| run.job_id.clone())).collect()
     }
 
-    /// Takes the unseen jobs that are due, and some more.
+    /// Takes all due jobs from the scan queue, plus up to `MAX_JOBS_PER_PLAN` others.
     fn portion(&mut self, now: Timestamp) -> impl Iterator<Item = ServiceId> {
         let later = self.unseen.partition_point(|(next, _)| *next > now);
         let portion = self.unseen.split_off(later.saturating_sub(MAX_JOBS_PER_PLAN));
@@ -199,7 +201,7 @@ impl PlanCache {
         portion.into_iter().map(|(_, job)| job)
     }
 
-    /// The services that this plan has to look at because something has changed, or time has passed.
+    /// Returns the services affected by changes or expired timers since the last pass.
     fn due(&self, draft: &Draft<'_>) -> BTreeSet<ServiceId> {
         let state = &draft.state;
         let mut due = self.unfinished.clone();
@@ -216,7 +218,7 @@ impl PlanCache {
             due.extend(everywhere(state));
             due.extend(state.open_runs().map(|run| run.job_id.clone()));
         }
-        // A user may have bound a volume to another node, or to whatever its node has now.
+        // A user may have rebound a volume to another node, or to its node's current data.
         let volumes = state.resources.changes(&self.resources, Volume::KIND);
         let volumes = volumes.into_iter().flat_map(|change| [change.before, change.now]).flatten();
         nodes.extend(volumes.filter_map(|stored| Some(&stored.typed::<Volume>().ok()?.spec.node_id)));
@@ -231,7 +233,7 @@ impl PlanCache {
     }
 }
 
-/// The services with one task for each node.
+/// Returns the global services and global jobs.
 fn everywhere(state: &State) -> impl Iterator<Item = ServiceId> {
     let services = state.persistent_services().filter(|service| service.spec.mode.is_by_node());
     services.map(|service| service.id.clone())
@@ -253,7 +255,7 @@ fn one_service(draft: &mut Draft<'_>, id: &ServiceId) {
     }
 }
 
-/// Makes the first plan of a new planner.
+/// Computes a plan from scratch with a new [`Planner`].
 pub fn plan(state: &State, now: Timestamp, ids: &mut Ids) -> Plan {
     Planner::default().plan(state, now, ids)
 }

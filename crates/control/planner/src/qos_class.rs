@@ -1,4 +1,4 @@
-//! QoS classes, and the services that have them.
+//! QoS classes and their assignment to services.
 
 use crate::State;
 use crate::error::{self, ValidationError};
@@ -9,12 +9,12 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A class that a user has defined, or a built-in one whose settings were changed.
+/// A user-defined QoS class, or an override of a built-in one.
 #[derive(Debug)]
 pub struct Class {
-    /// The settings as they were written.
+    /// The settings as submitted.
     pub written: QosClassSpec,
-    /// Their values.
+    /// The parsed settings.
     pub values: QosClass,
 }
 
@@ -42,7 +42,7 @@ fn by_name(state: &State) -> BTreeMap<String, QosClassSpec> {
     QosClassSpec::built_in().chain(defined).map(|spec| (spec.name.clone(), spec)).collect()
 }
 
-/// All classes, with the services that have them.
+/// Returns all QoS classes, each with the services that use it.
 pub fn all(state: &State) -> Vec<QosClassSpec> {
     let mut all = by_name(state);
     for service in state.services().sorted() {
@@ -53,19 +53,19 @@ pub fn all(state: &State) -> Vec<QosClassSpec> {
     all.into_values().collect()
 }
 
-/// The services that name a class, and have other numbers than it has now.
+/// Returns the services whose copy of `class` is outdated.
 pub fn behind<'s>(state: &'s State, class: &'s QosClass) -> impl Iterator<Item = &'s Arc<Service>> {
     let named = state.services().iter().filter(|service| service.spec.labels.get(LABEL) == Some(&class.name));
     named.filter(move |service| service.spec.task_template.class.as_deref() != Some(class))
 }
 
-/// Gives a service's template the numbers of the class that it names, whatever the client has sent there.
+/// Copies the selected QoS class into a service's template, overwriting any client-supplied value.
 pub(crate) fn resolve(state: &State, wanted: &mut ServiceSpec) -> Result<(), ValidationError> {
     let find = |name: &String| {
         let all = by_name(state);
         let Some(class) = all.get(name) else {
             let known = all.keys().cloned().collect::<Vec<_>>().join(", ");
-            return error::spec(format!("there is no class {name}, only {known}"));
+            return error::spec(format!("unknown QoS class {name}: expected one of {known}"));
         };
         class.to_qos_class().map(Box::new).or_else(error::spec)
     };

@@ -1,24 +1,24 @@
-//! A quota: the limits of an owner, and its weight when the cluster is full.
+//! Quotas: an owner's resource limits and fair-share weight.
 
 use crate::amounts::{Amounts, Resource};
 use gantry_model::{size, team};
 use gantry_resources::{FieldError, Metadata, Settings, from_value};
 use serde_json::Value;
 
-/// What stands for no limit in sums: more than any tasks can cost.
+/// Sentinel for an unlimited resource, larger than any possible usage.
 const UNLIMITED: i128 = i128::MAX / 2;
 
 /// The limits of an owner. `None` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quota {
     limits: [Option<i128>; 3],
-    /// How many services and jobs it may have.
+    /// Maximum number of services and jobs.
     pub services: Option<u64>,
-    /// Its share of a full cluster is in proportion to this.
+    /// Relative weight of the owner's share when the cluster is full.
     pub weight: u32,
 }
 
-/// What holds for an owner without a quota.
+/// The quota of an owner that has none configured.
 impl Default for Quota {
     fn default() -> Self {
         Self { limits: [None; 3], services: None, weight: 1 }
@@ -42,11 +42,11 @@ impl gantry_resources::Resource for Quota {
 
 impl Quota {
     fn set(&mut self, key: &str, text: &str) -> Result<(), FieldError> {
-        let no = |what: &str| FieldError::new(key, format!("{text:?} is no {what}"));
+        let no = |what: &str| FieldError::new(key, format!("invalid value {text:?}: expected a {what}"));
         match (key, Resource::ALL.into_iter().find(|resource| resource.key() == key)) {
             (_, Some(Resource::Cpu)) => {
                 let cpus = text.parse::<f64>().ok().filter(|cpus| (0.0..=1e9).contains(cpus));
-                let cpus = cpus.ok_or_else(|| no("number of processors, such as 2.5"))?;
+                let cpus = cpus.ok_or_else(|| no("number of CPUs, such as 2.5"))?;
                 self.limits[Resource::Cpu as usize] = Some((cpus * 1e9).round() as i128);
             }
             (_, Some(resource)) => {
@@ -61,25 +61,25 @@ impl Quota {
             _ => {
                 return Err(FieldError::new(
                     key,
-                    "there is no such setting, only cpu, memory, storage, services and weight",
+                    "unknown setting, expected one of cpu, memory, storage, services, weight",
                 ));
             }
         }
         Ok(())
     }
 
-    /// The limit of a resource.
+    /// Returns the limit for a resource, or `None` if it is unlimited.
     pub fn limit(&self, resource: Resource) -> Option<i128> {
         self.limits[resource as usize]
     }
 
-    /// What is left beside these amounts.
+    /// Returns the quota remaining after `used`.
     pub fn left(&self, used: Amounts) -> Amounts {
         Amounts::by(|resource| self.limit(resource).map_or(UNLIMITED, |limit| limit - used[resource]))
     }
 
-    /// The first resource of which too much would be used if `new` took the place of `old`, and its limit. What does not grow
-    /// is never too much, so an owner above its quota can still shrink.
+    /// Returns the first resource and limit that replacing `old` with `new` would exceed. Only increases
+    /// count, so an owner that is over quota can still scale down.
     pub fn exceeded(&self, others: Amounts, old: Amounts, new: Amounts) -> Option<(Resource, i128)> {
         let mut limits =
             Resource::ALL.into_iter().filter_map(|resource| Some((resource, self.limit(resource)?)));

@@ -1,13 +1,13 @@
-//! A radix tree keeps values by small numbers. Its copies share all equal parts.
+//! A persistent radix tree keyed by small integers.
 //!
-//! A copy costs one pointer. A write copies only the few blocks on the path to its value, and only if another
-//! copy uses them too. The differences between two copies are found without looking at the shared parts.
+//! Cloning copies one pointer. A write copies only the shared blocks on the path to its value. Diffing two
+//! clones skips the subtrees that they share.
 
 use std::sync::Arc;
 
 /// Number of bits that each level of the tree decodes.
 const BITS: u32 = 5;
-/// Values or blocks in a block.
+/// Number of children per block.
 const FAN: usize = 1 << BITS;
 
 type Values<T> = [Option<Arc<T>>; FAN];
@@ -19,7 +19,7 @@ enum Block<T> {
     Inner(Arc<Blocks<T>>),
 }
 
-/// Values by number, with structural sharing between copies.
+/// A map from integers to values, with structural sharing between clones.
 #[derive(Debug)]
 pub struct Radix<T> {
     root: Option<Block<T>>,
@@ -57,7 +57,7 @@ impl<T> Block<T> {
         }
     }
 
-    /// The place of a value. Creates the missing blocks on the path to it, and copies the shared ones.
+    /// Returns the entry for `number`, creating missing blocks and copying shared ones along the path.
     fn place(&mut self, number: u32, level: u32) -> &mut Option<Arc<T>> {
         match self {
             Self::Leaf(values) => &mut Arc::make_mut(values)[digit(number, 0)],
@@ -78,7 +78,7 @@ impl<T> Radix<T> {
         u64::from(number) >> (BITS * (self.height + 1)) == 0
     }
 
-    /// The value of a number.
+    /// Returns the value at `number`.
     pub fn get(&self, number: u32) -> Option<&Arc<T>> {
         if !self.reaches(number) {
             return None;
@@ -93,7 +93,7 @@ impl<T> Radix<T> {
         }
     }
 
-    /// The value of a number, for changes.
+    /// Returns a mutable reference to the value at `number`.
     pub fn get_mut(&mut self, number: u32) -> Option<&mut Arc<T>> {
         // This check avoids copying blocks for a value that does not exist.
         self.get(number)?;
@@ -101,7 +101,7 @@ impl<T> Radix<T> {
         self.root.as_mut()?.place(number, height).as_mut()
     }
 
-    /// Sets the value of a number. Returns the previous one.
+    /// Sets the value at `number` and returns the previous one.
     pub fn set(&mut self, number: u32, value: Arc<T>) -> Option<Arc<T>> {
         while !self.reaches(number) {
             self.height += 1;
@@ -122,7 +122,7 @@ impl<T> Radix<T> {
         self.root.as_mut()?.place(number, height).take()
     }
 
-    /// All values in the order of their numbers.
+    /// Iterates over the values in key order.
     pub fn iter(&self) -> Iter<'_, T> {
         let mut iter = Iter { above: Vec::new(), leaf: [].iter() };
         if let Some(root) = &self.root {
@@ -131,20 +131,20 @@ impl<T> Radix<T> {
         iter
     }
 
-    /// Whether this copy shares everything with another, and so is certainly equal.
+    /// Returns whether both trees share the same root, which implies equality.
     pub fn is_same(&self, other: &Self) -> bool {
         self.height == other.height && same(self.root.as_ref(), other.root.as_ref())
     }
 
-    /// Calls `call` with each number whose value is not the same object as in `old`, and with the old and the
-    /// new value, in ascending order. The cost depends only on the number of differences.
+    /// Calls `call` in key order for each value that is not pointer-equal to its counterpart in `old`. The
+    /// cost depends only on the number of differences.
     pub fn differences<'r>(&'r self, old: &'r Self, call: &mut Differing<'_, 'r, T>) {
         let side = |tree: &'r Self| Side { block: tree.root.as_ref(), height: tree.height };
         compare(side(old), side(self), self.height.max(old.height), 0, call);
     }
 }
 
-/// The function that is called for each difference, with the number, the old value and the new value.
+/// A diff callback that receives the key, the old value and the new value.
 pub type Differing<'c, 'r, T> = dyn FnMut(u32, Option<&'r Arc<T>>, Option<&'r Arc<T>>) + 'c;
 
 fn same<T>(one: Option<&Block<T>>, two: Option<&Block<T>>) -> bool {
@@ -156,7 +156,7 @@ fn same<T>(one: Option<&Block<T>>, two: Option<&Block<T>>) -> bool {
     }
 }
 
-/// A part of one of the two trees that are compared.
+/// A subtree on one side of a diff.
 struct Side<'r, T> {
     block: Option<&'r Block<T>>,
     height: u32,
@@ -171,8 +171,7 @@ impl<T> Clone for Side<'_, T> {
 impl<T> Copy for Side<'_, T> {}
 
 impl<T> Side<'_, T> {
-    /// The part below a digit. If this tree has fewer levels than the other, it counts as the first child of
-    /// each missing level.
+    /// Returns the child at `digit`. A shorter tree is treated as the first child of each missing level.
     fn below(self, level: u32, digit: usize) -> Self {
         let lower = self.height < level;
         match self.block {
@@ -217,7 +216,7 @@ fn compare<'r, T>(
     }
 }
 
-/// Iterates over all values of a tree in the order of their numbers.
+/// An iterator over a tree's values in key order.
 pub struct Iter<'r, T> {
     above: Vec<std::slice::Iter<'r, Option<Block<T>>>>,
     leaf: std::slice::Iter<'r, Option<Arc<T>>>,

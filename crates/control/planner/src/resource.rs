@@ -6,14 +6,14 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, OnceLock};
 
-/// All resources, by kind and name. Copies are cheap.
+/// All resources, by kind and name. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Resources(Arc<BTreeMap<String, Table<StoredResource>>>);
 
 /// A resource in the store.
 #[derive(Debug)]
 pub struct StoredResource {
-    /// What was written.
+    /// The unparsed resource.
     pub raw: RawResource,
     /// A `Parsed<R>` for the type that implements the kind.
     parsed: OnceLock<Box<dyn Any + Send + Sync>>,
@@ -23,11 +23,11 @@ type Parsed<R> = Result<(R, <R as Resource>::Status), FieldError>;
 
 /// A resource with its parsed spec and status.
 pub struct Typed<'s, R: Resource> {
-    /// What was written.
+    /// The unparsed resource.
     pub raw: &'s RawResource,
-    /// The metadata.
+    /// Name, labels, version and other common fields.
     pub metadata: &'s Metadata,
-    /// The spec.
+    /// The parsed spec.
     pub spec: &'s R,
     /// The status, or its default if none was written.
     pub status: &'s R::Status,
@@ -42,7 +42,7 @@ impl<R: Resource> Clone for Typed<'_, R> {
 impl<R: Resource> Copy for Typed<'_, R> {}
 
 impl StoredResource {
-    /// Wraps a resource. Nothing is parsed yet.
+    /// Wraps a resource, deferring parsing until first use.
     pub fn new(raw: RawResource) -> Self {
         Self { raw, parsed: OnceLock::new() }
     }
@@ -85,7 +85,8 @@ impl Keyed for StoredResource {
 }
 
 impl Resources {
-    /// Returns a resource, unless it does not exist or does not parse. [`crate::kinds::invalid`] lists those.
+    /// Returns a resource, or `None` if it does not exist or does not parse. [`crate::kinds::invalid`] lists
+    /// the unparsable ones.
     pub fn get<R: Resource>(&self, name: &str) -> Option<Typed<'_, R>> {
         self.of_kind(R::KIND).get(name)?.typed().ok()
     }
@@ -95,7 +96,7 @@ impl Resources {
         self.of_kind(R::KIND).iter().filter_map(|stored| stored.typed().ok())
     }
 
-    /// Returns a resource as it was written.
+    /// Returns a resource without parsing it.
     pub fn raw(&self, key: &ResourceKey) -> Option<&RawResource> {
         self.of_kind(&key.kind).get(&key.name).map(|stored| &stored.raw)
     }
@@ -116,7 +117,7 @@ impl Resources {
         if self.is_same(old) { Vec::new() } else { self.of_kind(kind).changes(old.of_kind(kind)) }
     }
 
-    /// Whether this is a copy of `other` without any write since.
+    /// Returns whether this is an unmodified clone of `other`.
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }

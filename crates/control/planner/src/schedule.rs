@@ -1,8 +1,8 @@
-//! Times by the clock: cron expressions, systemd's calendar form, intervals and single dates.
+//! Schedules: cron expressions, systemd calendar events, intervals and single dates.
 //!
-//! `entry` tells the forms apart. `cron` and `calendar` each give a `pattern`, which knows only the clock on the wall.
-//! `nights` turns its times into moments: when clocks change, a fixed time occurs exactly once and a star follows the
-//! wall clock, as with Debian's cron.
+//! `entry` detects the format. `cron` and `calendar` each produce a `pattern` over wall-clock times, which
+//! `dst` converts to instants. Across DST transitions, a fixed time occurs exactly once and a wildcard
+//! follows the wall clock, as in Debian's cron.
 
 mod calendar;
 mod cron;
@@ -22,46 +22,53 @@ use jiff::tz::TimeZone;
 use std::time::Duration;
 
 const MAX_ENTRIES: usize = 100;
-/// Enough to list each second, minute and hour.
+/// Maximum entry length, enough to list every second, minute and hour.
 const MAX_ENTRY_BYTES: usize = 512;
 
-/// When something is due.
+/// A single schedule in any format that [`Timetable::parse`] accepts.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Schedule(Entry);
 
 impl Schedule {
-    /// Reads one entry of a [`Timetable`]; intervals count from 1970. `Err` says what is wrong, or that the time never
-    /// comes.
+    /// Parses one [`Timetable`] entry. Intervals are measured from the Unix epoch.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the entry is malformed, is too long, or never occurs.
     pub fn parse(text: &str, zone: &TimeZone) -> Result<Self, ScheduleError> {
         let entry = Entry::parse(text, zone, Timestamp::UNIX_EPOCH)?;
         entry.check(Timestamp::UNIX_EPOCH)?;
         Ok(Self(entry))
     }
 
-    /// The first time after a moment.
+    /// Returns the first occurrence strictly later than `after`.
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         self.0.next(after)
     }
 }
 
-/// Several schedules at once. A time that two of them name counts once.
+/// A union of schedules. Coinciding occurrences count once.
 #[derive(Debug, Clone)]
 pub struct Timetable {
     entries: Vec<Entry>,
 }
 
 impl Timetable {
-    /// Reads up to 100 entries, separated by `;`. It looks for no times: see [`check`](Self::check).
+    /// Parses up to 100 entries separated by `;`. Use [`check`](Self::check) to verify that they occur.
     ///
-    /// | form | examples |
+    /// | Format | Examples |
     /// |---|---|
-    /// | crontab(5), also with seconds in front | `30 2 * * mon-fri`, `*/10 * * * * *`, `0 0 L * *`, `@daily` |
-    /// | calendar, from systemd.time(7) | `Mon..Fri 08:30`, `*-*~01 23:00`, `quarterly` |
-    /// | interval, counted from `origin` | `@every 90s`, `every 1h30m` |
-    /// | one date | `2027-03-01 12:00`, `@at 2027-03-01T12:00:00+01:00` |
+    /// | crontab(5), optionally with seconds | `30 2 * * mon-fri`, `*/10 * * * * *`, `0 0 L * *`, `@daily` |
+    /// | systemd.time(7) calendar event | `Mon..Fri 08:30`, `*-*~01 23:00`, `quarterly` |
+    /// | Interval, measured from `origin` | `@every 90s`, `every 1h30m` |
+    /// | Single date | `2027-03-01 12:00`, `@at 2027-03-01T12:00:00+01:00` |
     ///
-    /// An entry is in `zone`, unless it begins with `TZ=NAME` or `CRON_TZ=NAME` or ends with a zone's name. `Err` quotes
-    /// the entry and names the wrong field.
+    /// An entry uses `zone` unless it starts with `TZ=NAME` or `CRON_TZ=NAME` or ends with a zone name.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there are too many entries, or if an entry is too long or malformed. The error quotes the
+    /// entry and names the invalid field.
     pub fn parse(text: &str, zone: &TimeZone, origin: Timestamp) -> Result<Self, ScheduleError> {
         let texts = text.split(';').map(str::trim).filter(|text| !text.is_empty());
         if texts.clone().nth(MAX_ENTRIES).is_some() {
@@ -71,22 +78,26 @@ impl Timetable {
         Ok(Self { entries })
     }
 
-    /// `Err` names the first entry that has no time after `now`, and says why.
+    /// Checks that every entry has an occurrence after `now`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ScheduleError::NeverDue`] for the first entry that does not.
     pub fn check(&self, now: Timestamp) -> Result<(), ScheduleError> {
         self.entries.iter().try_for_each(|entry| entry.check(now))
     }
 
-    /// The first time strictly after a moment.
+    /// Returns the first occurrence strictly later than `after`.
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         self.entries.iter().filter_map(|entry| entry.next(after)).min()
     }
 
-    /// The first `count` times after a moment. Of entries with the same time, the first one describes it.
+    /// Returns the next `count` occurrences. If entries coincide, the first one provides the description.
     pub fn upcoming(&self, after: Timestamp, count: usize) -> Vec<UpcomingTime> {
         self.times(after).take(count).map(|due| due.entry.describe(due.since, due.at)).collect()
     }
 
-    /// The mean distance of the next 21 times; `None` if there are fewer than two.
+    /// Returns the mean interval between the next 21 occurrences, or `None` if there are fewer than two.
     pub fn usual_gap(&self, after: Timestamp) -> Option<Duration> {
         let mut times = self.times(after).map(|due| due.at);
         let first = times.next()?;
@@ -94,7 +105,8 @@ impl Timetable {
         Some(last.duration_since(first).unsigned_abs() / gaps)
     }
 
-    /// All times in order. An entry is asked again only when its time is used, as a rare one takes long to find.
+    /// Merges the entries' occurrences in order. Each entry advances lazily, because rare occurrences are
+    /// expensive to find.
     fn times(&self, after: Timestamp) -> impl Iterator<Item = NextTime<'_>> {
         let mut heads: Vec<_> = self.entries.iter().map(|entry| NextTime::first(entry, after)).collect();
         std::iter::from_fn(move || {
@@ -109,7 +121,7 @@ impl Timetable {
     }
 }
 
-/// The first time of an entry after `since`.
+/// An entry's first occurrence after `since`.
 #[derive(Clone, Copy)]
 struct NextTime<'a> {
     entry: &'a Entry,
@@ -123,9 +135,13 @@ impl<'a> NextTime<'a> {
     }
 }
 
-/// The time zone with this name, such as `Europe/Berlin`.
+/// Looks up a time zone by IANA name, such as `Europe/Berlin`.
+///
+/// # Errors
+///
+/// Fails if the name is `localtime` or is not in the time zone database.
 pub fn zone(name: &str) -> Result<TimeZone, UnknownZone> {
-    // `localtime` lies among the zones' files, but may mean another zone on each manager.
+    // The zoneinfo directory contains `localtime`, but it can differ between managers.
     let real = |zone: &TimeZone| !zone.is_unknown() && !name.eq_ignore_ascii_case("localtime");
     TimeZone::get(name).ok().filter(real).ok_or_else(|| UnknownZone(name.to_owned()))
 }

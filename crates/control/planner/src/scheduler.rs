@@ -1,15 +1,15 @@
-//! The scheduler chooses a node for each waiting task, or says why there is none.
+//! The scheduler, which assigns each pending task to a node or records why it cannot.
 //!
-//! Tasks of the same template are placed together. A node must pass every filter ([`filter`]). Among the
-//! remaining nodes, tasks are spread over the values of the preferred labels ([`spread`]). After that the
-//! scheduler prefers nodes with the fewest tasks of the service, and then those with the fewest tasks at all. A task with a
-//! volume can run only where its data is ([`crate::volume`]), and one that takes over from its predecessor only beside that
-//! ([`successor`]).
+//! Tasks with the same template are scheduled together. A node must pass every [`filter`]. Tasks are then
+//! [`spread`] over the label values in their placement preferences, favoring nodes with the fewest tasks of
+//! the service and then the fewest tasks overall. A task with a volume must run where its data is
+//! ([`crate::volume`]), and a handover [`successor`] must run on its predecessor's node.
 //!
-//! Services come first, then jobs by their priority. A job that finds no room takes that of less urgent ones ([`preempt`]).
+//! Services are scheduled first, then jobs by priority. A job that does not fit can [`preempt`]
+//! lower-priority jobs.
 //!
-//! Where tasks have owners, each stays within its quota ([`quota`]). The owners take [`fair_share`], and one with a large share gives
-//! room back ([`reclaim`]).
+//! Each owner's tasks stay within its [`quota`]. Owners take turns by [`fair_share`], and can [`reclaim`]
+//! capacity from owners with larger shares.
 
 mod fair_share;
 mod filter;
@@ -47,13 +47,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The message in a task's status once it has a node.
+/// Status message of a scheduled task.
 const ASSIGNED: &str = "scheduler assigned task to node";
 
-/// The waiting tasks of one template.
+/// Pending tasks that share a template.
 #[derive(Default)]
 struct Group {
-    /// Tasks that can run only on one node: those of global services, and attachments.
+    /// Tasks pinned to one node, such as global tasks and network attachments.
     bound: Vec<Handle>,
     free: Vec<Handle>,
 }
@@ -67,13 +67,13 @@ impl Group {
         self.bound.is_empty() && self.free.is_empty()
     }
 
-    /// The task that stands for all of them.
+    /// Returns a representative task.
     fn first<'d>(&self, draft: &'d Draft<'_>) -> Option<&'d Task> {
         draft.state.tasks.at(self.all().next()?).map(Arc::as_ref)
     }
 }
 
-/// Chooses nodes for all waiting tasks.
+/// Schedules all pending tasks.
 pub fn schedule(draft: &mut Draft<'_>) {
     let mut groups: Vec<_> = groups(draft).into_iter().collect();
     if groups.is_empty() {
@@ -91,7 +91,7 @@ pub fn schedule(draft: &mut Draft<'_>) {
     }
 }
 
-/// Takes tasks out of a group, and places them or lets them wait: all that have one node only, and `turn` of the others.
+/// Removes the pinned tasks and up to `turn` others from `group`, and assigns each or marks it pending.
 fn serve(
     draft: &mut Draft<'_>,
     field: &mut NodeCache,
@@ -123,7 +123,7 @@ fn serve(
     let (mut tried, before) = (turn.min(group.free.len()), field.placements);
     place_free(draft, field, service, &group.free[..tried]);
     if field.placements - before < tried {
-        // The others need no turns to learn the same.
+        // One task did not fit, so process the rest now instead of spending more turns on them.
         place_free(draft, field, service, &group.free[tried..]);
         tried = group.free.len();
     }
@@ -158,7 +158,7 @@ fn add(groups: &mut BTreeMap<(ServiceId, u64), Group>, key: (ServiceId, u64), ru
     }
 }
 
-/// How the tasks of a group get their addresses. `Err` says what they have to wait for.
+/// Resolves a group's networks. The error explains what blocks address allocation.
 fn joining(draft: &Draft<'_>, service: &ServiceId, first: &Task) -> Result<TaskNetworks, Unallocated> {
     match draft.blocked(service) {
         Some(reason) => Err(reason.clone()),
@@ -166,8 +166,8 @@ fn joining(draft: &Draft<'_>, service: &ServiceId, first: &Task) -> Result<TaskN
     }
 }
 
-/// New addresses for a task, or an empty list if it already has some. `None` if it has to wait for them; then
-/// its status says why.
+/// Picks addresses for a task, or returns an empty list if it already has them. On failure, records the
+/// reason in the task's status and returns `None`.
 fn addressed(
     draft: &mut Draft<'_>,
     joining: &Result<TaskNetworks, Unallocated>,
@@ -192,7 +192,6 @@ fn addressed(
     }
 }
 
-/// The status of a waiting task.
 struct PendingStatus<'w> {
     state: TaskState,
     message: &'w str,
@@ -201,24 +200,24 @@ struct PendingStatus<'w> {
 }
 
 impl<'w> PendingStatus<'w> {
-    /// Other tasks have to end or start first.
+    /// Builds the status for a task that must wait for other tasks to exit or start.
     fn held_back(reason: &'w str) -> Self {
         Self { state: TaskState::Pending, message: "pending task scheduling", reason, cause: None }
     }
 
-    /// No node is suitable.
+    /// Builds the status for a task with no suitable node.
     fn for_node(reason: &'w str) -> Self {
         Self { cause: Some(PendingCause::NoNode), ..Self::held_back(reason) }
     }
 
-    /// Its data is out of reach.
+    /// Builds the status for a task whose volume is unavailable.
     fn for_volume(reason: &'w str) -> Self {
         Self { cause: Some(PendingCause::Volume), ..Self::held_back(reason) }
     }
 }
 
-/// Writes to a task's status what it waits for, and keeps the addresses that it got. An unchanged status is
-/// not written again.
+/// Records why a task is pending, along with any addresses allocated to it. Skips the write if nothing
+/// changed.
 fn wait(
     draft: &mut Draft<'_>,
     task: Handle,
@@ -244,7 +243,7 @@ fn wait(
     draft.put_task(task);
 }
 
-/// Gives a task its node, its volumes, and its share of the node's generic resources.
+/// Assigns a task to a node, and claims its volumes and generic resources.
 fn assign(
     draft: &mut Draft<'_>,
     handle: Handle,
@@ -263,7 +262,7 @@ fn assign(
     draft.place(handle, &node.id, attachments, ASSIGNED);
 }
 
-/// Places tasks that can each run on one node only: those of a global service, or an attachment.
+/// Schedules tasks that are pinned to a node, such as global tasks and network attachments.
 fn place_bound(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId, tasks: &[Handle]) {
     let Some(first) = tasks.first().and_then(|first| draft.state.tasks.at(*first)).cloned() else { return };
     let (needs, joining) = (Requirements::for_task(&draft.state, &first), joining(draft, service, &first));
@@ -292,7 +291,7 @@ fn place_bound(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId
         }
         let seen = NodeWithLoad::new(&draft.state, &node);
         let failed = failed_filters(&needs, seen).next();
-        // An attachment cannot be refused, because its container already runs.
+        // An attachment cannot be rejected, because its container is already running.
         if let Some(filter) = failed.filter(|_| !service.is_empty()) {
             let mut failures = Failures::default();
             failures.count(filter, &needs, &node);
@@ -301,7 +300,7 @@ fn place_bound(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId
             continue;
         }
         if field.ledger.is_some() && field.is_closed(&node.id, &needs) {
-            let reason = format!("{NO_NODE} (room is being made on 1 node)");
+            let reason = format!("{NO_NODE} (preemption in progress on 1 node)");
             wait(draft, handle, PendingStatus::for_node(&reason), attachments);
             continue;
         }
@@ -374,7 +373,7 @@ fn place_free(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId,
     }
 }
 
-/// The places of the nodes that suit a task's neighbors, the emptiest first.
+/// Returns the indexes of the nodes that suit a task's neighbors, least loaded first.
 fn beside(field: &NodeCache, neighbors: &Neighbors) -> Vec<usize> {
     let mut places: Vec<usize> =
         (0..field.nodes.len()).filter(|place| neighbors.accept(&field.nodes[*place])).collect();
@@ -382,7 +381,7 @@ fn beside(field: &NodeCache, neighbors: &Neighbors) -> Vec<usize> {
     places
 }
 
-/// Says why the node that has a task's data cannot take it.
+/// Records why the node that holds a task's data cannot run it.
 fn wait_for_data(
     draft: &mut Draft<'_>,
     handle: Handle,
@@ -390,7 +389,7 @@ fn wait_for_data(
     needs: &Requirements,
     attachments: Vec<NetworkAttachment>,
 ) {
-    // These end when other tasks stop or start, which the planner can bring about.
+    // The planner can clear these conditions by stopping or starting other tasks.
     let is_temporary = |filter: &Filter| {
         matches!(filter, Filter::Resources | Filter::HostPorts | Filter::MaxReplicas | Filter::Colocation)
     };
@@ -399,7 +398,7 @@ fn wait_for_data(
     failed.into_iter().for_each(|filter| failures.count(filter, needs, node));
     let reason = data
         .outage()
-        .unwrap_or_else(|| data.explain(&format!("cannot take the task: {}", failures.explain())));
+        .unwrap_or_else(|| data.explain(&format!("cannot run the task: {}", failures.explain())));
     let is_temporary = failed.as_ref().is_none_or(is_temporary);
     let status =
         if is_temporary { PendingStatus::for_node(&reason) } else { PendingStatus::for_volume(&reason) };
@@ -421,7 +420,7 @@ fn failed_filters(needs: &Requirements, seen: NodeWithLoad<'_>) -> impl Iterator
     Filter::ALL.into_iter().filter(move |filter| !filter.passes(needs, seen))
 }
 
-/// Why a node can't take another task like this one; `None` if it can.
+/// Returns why `node` cannot run another task like `task`, or `None` if it can.
 pub fn why_not(state: &State, task: &Task, node: &Node) -> Option<String> {
     let (needs, mut failures) = (Requirements::for_task(state, task), Failures::default());
     let failed = failed_filters(&needs, NodeWithLoad::new(state, node)).next()?;
@@ -429,7 +428,7 @@ pub fn why_not(state: &State, task: &Task, node: &Node) -> Option<String> {
     Some(failures.explain())
 }
 
-/// Whether a task has found no node, and could have that of `holder` but for a port that both publish there.
+/// Returns whether only a host port conflict with `holder` keeps a pending task off that task's node.
 pub fn waits_for_port(state: &State, task: &Task, holder: &Task) -> bool {
     let is_waiting = task.status.pending_cause == Some(PendingCause::NoNode) && task.spec.handover.is_empty();
     let Some(node) = state.node(&holder.node_id).filter(|_| is_waiting) else { return false };
@@ -439,7 +438,7 @@ pub fn waits_for_port(state: &State, task: &Task, holder: &Task) -> bool {
         && failed.all(|filter| matches!(filter, Filter::HostPorts | Filter::MaxReplicas))
 }
 
-/// Why no node is left: how many nodes each filter rejected.
+/// Builds the "no suitable node" message, with the number of nodes that each filter rejected.
 fn explain(draft: &Draft<'_>, needs: &Requirements) -> String {
     let (mut failures, mut full) = (Failures::default(), Vec::new());
     for node in draft.state.nodes().iter() {

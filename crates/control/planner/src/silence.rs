@@ -1,4 +1,4 @@
-//! The stored silences of alerts.
+//! Queries over stored alert silences.
 
 use crate::state::State;
 use gantry_resources::silence::{Silence, Silences};
@@ -9,7 +9,7 @@ pub fn all(state: &State) -> Silences {
     state.resources().all::<Silence>().map(|it| (it.metadata.name.clone(), it.spec.clone())).collect()
 }
 
-/// Returns the earliest end of a silence, from which on [`crate::kinds::collect_garbage`] removes it.
+/// Returns the earliest silence expiry, at which [`crate::kinds::collect_garbage`] should run.
 pub fn next_expiry(state: &State) -> Option<Timestamp> {
     state.resources().all::<Silence>().map(|it| it.spec.ends_at.timestamp()).min()
 }

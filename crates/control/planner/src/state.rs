@@ -1,8 +1,7 @@
-//! The state of the cluster: all objects in memory, with indexes. It is the content of the Raft state
-//! machine.
+//! The Raft state machine's content: all cluster objects in memory, with indexes.
 //!
-//! A copy is cheap ([`crate::table`]). [`State::apply`] is the only way to change it, and depends only on its
-//! arguments. So every manager that applies the same log has the same state.
+//! Cloning is cheap (see [`crate::table`]). [`State::apply`] is the only public mutation and is
+//! deterministic, so managers that apply the same log reach the same state.
 
 mod snapshot;
 pub mod upgrade;
@@ -49,7 +48,7 @@ pub struct State {
     pub(crate) indexes: Indexes,
 }
 
-/// Compares objects and index. The other indexes are derived from these.
+/// Compares the objects and the log index. Secondary indexes are derived from them.
 impl PartialEq for State {
     fn eq(&self, other: &Self) -> bool {
         self.index == other.index
@@ -68,73 +67,74 @@ impl PartialEq for State {
 }
 
 impl State {
-    /// Index of the last batch that was applied.
+    /// Returns the log index of the last applied batch.
     pub fn index(&self) -> u64 {
         self.index
     }
 
-    /// The cluster, once it is initialised.
+    /// Returns the cluster object, or `None` before initialization.
     pub fn cluster(&self) -> Option<&Arc<ClusterRecord>> {
         self.cluster.as_ref()
     }
 
-    /// A node.
+    /// Looks up a node by ID.
     pub fn node(&self, id: &NodeId) -> Option<&Arc<Node>> {
         self.nodes.get(id.as_str())
     }
 
-    /// A service.
+    /// Looks up a service by ID.
     pub fn service(&self, id: &ServiceId) -> Option<&Arc<Service>> {
         self.services.get(id.as_str())
     }
 
-    /// A service by its exact name.
+    /// Looks up a service by exact name.
     pub fn service_named(&self, name: &str) -> Option<&Arc<Service>> {
         let alike = self.indexes.service_names.get(name).iter();
         alike.filter_map(|id| self.service(id)).find(|service| service.spec.name == name)
     }
 
-    /// A task.
+    /// Looks up a task by ID.
     pub fn task(&self, id: &TaskId) -> Option<&Arc<Task>> {
         self.tasks.get(id.as_str())
     }
 
-    /// A network.
+    /// Looks up a network by ID.
     pub fn network(&self, id: &NetworkId) -> Option<&Arc<ClusterNetwork>> {
         self.networks.get(id.as_str())
     }
 
-    /// A network by its exact name.
+    /// Looks up a network by exact name.
     pub fn network_named(&self, name: &str) -> Option<&Arc<ClusterNetwork>> {
         self.networks.iter().find(|network| network.network.spec.name == name)
     }
 
-    /// The routing mesh's network.
+    /// Returns the routing mesh's ingress network.
     pub fn ingress_network(&self) -> Option<&Arc<ClusterNetwork>> {
         self.networks.iter().find(|network| network.network.spec.ingress)
     }
 
-    /// A secret.
+    /// Looks up a secret by ID.
     pub fn secret(&self, id: &SecretId) -> Option<&Arc<Secret>> {
         self.secrets.get(id.as_str())
     }
 
-    /// A config.
+    /// Looks up a config by ID.
     pub fn config(&self, id: &ConfigId) -> Option<&Arc<Config>> {
         self.configs.get(id.as_str())
     }
 
-    /// All nodes.
+    /// Returns all nodes.
     pub fn nodes(&self) -> &Table<Node> {
         &self.nodes
     }
 
-    /// All services.
+    /// Returns all services.
     pub fn services(&self) -> &Table<Service> {
         &self.services
     }
 
-    /// All services but transient jobs. There may be very many of those, and they have neither ports nor steady tasks.
+    /// Returns all services except transient jobs, which can be numerous and have no ports or long-running
+    /// tasks.
     pub fn persistent_services(&self) -> impl Iterator<Item = &Arc<Service>> {
         self.services.listed(Some(&self.indexes.persistent))
     }
@@ -156,22 +156,22 @@ impl State {
         services.filter_map(|service| Some((service, self.labels(&service.id).error()?)))
     }
 
-    /// The records of all jobs.
+    /// Returns all job records.
     pub fn jobs(&self) -> &Table<JobRecord> {
         &self.jobs
     }
 
-    /// The runs of all jobs.
+    /// Returns the runs of all jobs.
     pub fn runs(&self) -> &Table<Run> {
         &self.runs
     }
 
-    /// A run.
+    /// Looks up a run by ID.
     pub fn run(&self, id: &RunId) -> Option<&Arc<Run>> {
         self.runs.get(id.as_str())
     }
 
-    /// The runs of a job, the oldest first.
+    /// Returns a job's runs, oldest first.
     pub fn runs_of(&self, job: &ServiceId) -> Vec<Arc<Run>> {
         let handles = self.indexes.by_service.get(job.as_str()).map(|group| &group.runs);
         let mut runs: Vec<Arc<Run>> = self.runs.listed(handles).cloned().collect();
@@ -179,72 +179,72 @@ impl State {
         runs
     }
 
-    /// The runs that have not ended.
+    /// Returns the unfinished runs.
     pub fn open_runs(&self) -> impl Iterator<Item = &Arc<Run>> {
         self.runs.listed(Some(&self.indexes.open_runs))
     }
 
-    /// The runs about which a web hook has yet to be told.
+    /// Returns the runs with a pending webhook notification.
     pub fn unnotified_runs(&self) -> impl Iterator<Item = &Arc<Run>> {
         self.runs.listed(Some(&self.indexes.unnotified_runs))
     }
 
-    /// All tasks, including attachments.
+    /// Returns all tasks, including network attachments.
     pub fn tasks(&self) -> &Table<Task> {
         &self.tasks
     }
 
-    /// All networks.
+    /// Returns all networks.
     pub fn networks(&self) -> &Table<ClusterNetwork> {
         &self.networks
     }
 
-    /// All secrets.
+    /// Returns all secrets.
     pub fn secrets(&self) -> &Table<Secret> {
         &self.secrets
     }
 
-    /// All configs.
+    /// Returns all configs.
     pub fn configs(&self) -> &Table<Config> {
         &self.configs
     }
 
-    /// All records about people and rights.
+    /// Returns all access control records.
     pub fn rbac(&self) -> &Table<Entry> {
         &self.rbac
     }
 
-    /// Gantry's own resources: quotas, applications and so on.
+    /// Returns the Gantry-specific resources, such as quotas and applications.
     pub fn resources(&self) -> &Resources {
         &self.resources
     }
 
-    /// The cluster's feature version; see [`gantry_model::swarm::FEATURE_VERSION`].
+    /// Returns the cluster's feature version; see [`gantry_model::swarm::FEATURE_VERSION`].
     pub fn feature_version(&self) -> u32 {
         self.cluster.as_ref().map_or(0, |record| record.cluster.feature_version)
     }
 
-    /// The tasks of a service that have a container of their own, in arbitrary order.
+    /// Returns a service's tasks that have their own container, in arbitrary order.
     pub fn tasks_of_service(&self, id: &ServiceId) -> impl Iterator<Item = &Arc<Task>> {
         self.tasks_and_calls(id).filter(|task| task.call().is_none())
     }
 
-    /// The same, and those that call the containers of a resident job.
+    /// Returns all of a service's tasks, including calls into a resident job's containers.
     pub fn tasks_and_calls(&self, id: &ServiceId) -> impl Iterator<Item = &Arc<Task>> {
         self.listed(self.indexes.by_service.get(id.as_str()).map(|group| &group.tasks))
     }
 
-    /// The tasks that are assigned to a node.
+    /// Returns the tasks assigned to a node.
     pub fn tasks_of_node(&self, id: &NodeId) -> impl Iterator<Item = &Arc<Task>> {
         self.listed(self.indexes.by_node.get(id.as_str()).map(|node| &node.tasks))
     }
 
-    /// The tasks that stand for containers outside services.
+    /// Returns the network attachment tasks of standalone containers.
     pub fn attachments(&self) -> impl Iterator<Item = &Arc<Task>> {
         self.listed(self.indexes.by_service.get("").map(|group| &group.tasks))
     }
 
-    /// The tasks of a set of handles.
+    /// Resolves a set of task handles.
     pub(crate) fn listed<'s>(
         &'s self,
         handles: Option<&'s NumberSet>,
@@ -252,28 +252,33 @@ impl State {
         self.tasks.listed(handles)
     }
 
-    /// The tasks that wait for a node.
+    /// Returns the tasks waiting to be scheduled.
     pub fn unplaced(&self) -> impl Iterator<Item = &Arc<Task>> {
         self.listed(Some(&self.indexes.unplaced))
     }
 
-    /// The resources of a node that its tasks use.
+    /// Returns the resources held by a node's tasks.
     pub fn load_of(&self, id: &NodeId) -> Option<&NodeLoad> {
         self.indexes.by_node.get(id.as_str()).map(|node| &node.load)
     }
 
-    /// The tasks with an address in a network that have not ended.
+    /// Returns the non-terminal tasks attached to a network.
     pub fn members_of(&self, network: &NetworkId) -> impl Iterator<Item = &Arc<Task>> {
         self.listed(self.indexes.networks.get(network.as_str()).map(|network| &network.members))
     }
 
-    /// The addresses of a network that are in use.
+    /// Returns the addresses in use on a network.
     pub fn addresses_of(&self, network: &NetworkId) -> Option<&AddressSet> {
         self.indexes.networks.get(network.as_str()).map(|network| &network.addresses)
     }
 
-    /// Applies a batch as a whole, or not at all. Sets the version of every written object to `index`, its
-    /// time of change to `now`, and its time of creation if it has none.
+    /// Applies a batch atomically. Each written object gets version `index` and update time `now`, which also
+    /// becomes its creation time if unset.
+    ///
+    /// # Errors
+    ///
+    /// Fails, leaving the state unchanged, if a precondition does not hold or a name or published port is
+    /// already in use.
     pub fn apply(&mut self, index: u64, now: Timestamp, changes: &[Change]) -> Result<(), RejectedBatch> {
         let mut next = self.clone();
         let moment = LogStamp { index, now: now.into() };
@@ -285,12 +290,12 @@ impl State {
         Ok(())
     }
 
-    /// Returns the state after a batch, for decisions that build on their own earlier changes. Written objects keep
-    /// the present index as their version.
+    /// Returns the state that a batch would produce, for decisions that build on their own earlier changes.
+    /// Written objects get the current index as their version.
     ///
     /// # Errors
     ///
-    /// Fails if the store would refuse the batch.
+    /// Returns [`ValidationError::Precondition`] if [`State::apply`] would reject the batch.
     pub fn preview(&self, now: Timestamp, changes: &[Change]) -> Result<State, ValidationError> {
         let mut next = self.clone();
         let applied = next.apply(self.index, now, changes);
@@ -316,7 +321,7 @@ impl State {
         Ok(())
     }
 
-    /// The version of an object in the store.
+    /// Returns an object's stored version, or `None` if it does not exist.
     pub fn version_of(&self, object: &ObjectRef) -> Option<Version> {
         match object {
             ObjectRef::Cluster => self.cluster.as_ref().map(|record| record.cluster.version),
@@ -385,8 +390,8 @@ impl State {
         }
     }
 
-    /// A port that was free when the change was proposed may be taken by now. Only newly requested ports are
-    /// checked, so a service that has its ports is never refused.
+    /// Rejects ports that were taken after the change was proposed. Ports that the service already publishes
+    /// are not rechecked.
     fn check_ports(&self, object: &Object) -> Result<(), ChangeError> {
         let Object::Service(new) = object else { return Ok(()) };
         let old = self.service(&new.id);
@@ -401,9 +406,8 @@ impl State {
         Ok(())
     }
 
-    /// Another service whose published port conflicts with this one. Two services may publish the same port
-    /// on the nodes of their tasks, because the scheduler keeps them apart. A port of the mesh belongs to one
-    /// service alone.
+    /// Returns another service whose published port conflicts with `port`. Ingress ports are exclusive, but
+    /// host-mode ports can be shared because the scheduler keeps their tasks apart.
     pub(crate) fn holder_of(
         &self,
         port: &PortConfig,
@@ -411,7 +415,7 @@ impl State {
     ) -> Option<(ServiceId, PublishMode)> {
         let services = self.indexes.ports.get(&(port.protocol, port.published_port))?;
         let both_on_nodes = |mode| mode == PublishMode::Host && port.publish_mode == PublishMode::Host;
-        // A port may have an owner at each address.
+        // Different services may publish the same port on different host IPs.
         let meets = |id: &ServiceId| {
             let service = self.service(id);
             let ports = service
@@ -479,8 +483,7 @@ impl State {
         self.insert(moment.index, object);
     }
 
-    /// A task that was read from text has its own copy of its template. This replaces the copy by the one
-    /// that the service's newest task uses.
+    /// Deduplicates a deserialized task's template by sharing that of the service's newest task.
     fn share_template(&self, task: &mut Task) {
         let group = self.indexes.by_service.get(task.service_id.as_str());
         let newest = group.and_then(|group| self.tasks.at(group.tasks.last()?));
@@ -491,7 +494,7 @@ impl State {
         }
     }
 
-    /// Inserts an object as it is, with its version and times, and updates the indexes.
+    /// Inserts an object without changing its version or timestamps, and updates the indexes.
     pub(crate) fn insert(&mut self, index: u64, object: Object) {
         let Some(object) = self.insert_if_carrier(index, object) else { return };
         match object {
@@ -563,7 +566,7 @@ impl State {
         }
     }
 
-    /// Assigns a node to a waiting task, and addresses if it has none.
+    /// Assigns a pending task to a node, along with addresses if it has none.
     pub(crate) fn place(&mut self, index: u64, handle: Handle, placement: Placement<'_>) {
         let Some(task) = self.tasks.at_mut(handle) else { return };
         let task = Arc::make_mut(task);
@@ -681,8 +684,8 @@ impl State {
     }
 }
 
-/// Whether a task may go from one observed status to the next. It never returns to an earlier state. After
-/// its end, it can only change to orphaned.
+/// Returns whether a status transition is allowed. The state never moves backward, and a terminal task can
+/// only become orphaned.
 pub fn moves_forward(from: &TaskStatus, to: &TaskStatus) -> bool {
     if from.state.is_terminal() {
         to.state == TaskState::Orphaned && from.state != to.state
@@ -691,19 +694,19 @@ pub fn moves_forward(from: &TaskStatus, to: &TaskStatus) -> bool {
     }
 }
 
-/// A task's node, with the data that is written at the same time.
+/// The fields written when a task is assigned to a node.
 pub(crate) struct Placement<'p> {
-    /// The node.
+    /// The chosen node.
     pub node: &'p NodeId,
     /// The addresses, if the task had none.
     pub attachments: Vec<NetworkAttachment>,
-    /// The time.
+    /// Timestamp for the task's status.
     pub now: Time,
     /// The message for the task's status.
     pub message: &'p str,
 }
 
-/// The place of a batch in the log, and its time.
+/// A batch's log index and timestamp.
 #[derive(Debug)]
 pub(crate) struct LogStamp {
     pub index: u64,

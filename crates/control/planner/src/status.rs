@@ -1,4 +1,4 @@
-//! The task counts that lists show for a service, and whether a task serves requests and matches its service.
+//! Service task counts, and predicates for whether a task is serving and up to date.
 
 use crate::draft::template_of;
 use crate::eligibility::is_open;
@@ -16,12 +16,12 @@ use std::time::Duration;
 /// A task that has run for this long was healthy, so its failure is not part of an earlier crash loop.
 const HEALTHY_RUN: Duration = Duration::from_secs(10 * 60);
 
-/// Whether a node answers, as far as the managers know. Tasks on nodes that do not answer get no requests.
+/// Returns whether the managers consider a node responsive. Tasks on unresponsive nodes receive no requests.
 pub(crate) fn answers(state: &State, node: &NodeId) -> bool {
     state.node(node).is_some_and(|node| matches!(node.status.state, NodeState::Ready | NodeState::Unknown))
 }
 
-/// Whether a task runs and accepts requests, as far as the managers know.
+/// Returns whether the managers consider a task running and able to accept requests.
 pub fn serves(state: &State, task: &Task) -> bool {
     task.status.state == TaskState::Running
         && task.status.condition.is_none()
@@ -51,7 +51,7 @@ pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
             }
         }
         ServiceMode::Global => {
-            // A node whose task has failed for good still lacks one.
+            // A node whose task failed permanently still counts toward the desired number.
             let is_missing = |task: &&Task| {
                 task.status.state.is_terminal()
                     && (task.status.state == TaskState::Failed || task.is_stopped_by_user())
@@ -95,8 +95,8 @@ pub fn finished_tasks<'s>(state: &'s State, service: &Service) -> Vec<&'s Task> 
     tasks
 }
 
-/// Whether a service is down when its program exits, whatever the exit code: it has a published port or a route, and
-/// no other service waits for its completion.
+/// Returns whether any exit means that the service is down: it has a published port or route, and no other
+/// service waits for its completion.
 fn is_server(state: &State, Service { spec, .. }: &Service) -> bool {
     let awaited = format!("{}:service_completed_successfully", service_key(spec));
     let others = spec.labels.get(LABEL_STACK).into_iter().flat_map(|name| state.services_of_stack(name));
@@ -117,8 +117,8 @@ pub fn first_failure<'s>(state: &'s State, service: &Service, task: &Task) -> Op
     streak_start(slot.into_iter())
 }
 
-/// The same for the tasks of a slot, the oldest first. A streak does not reach back beyond a success, a long run or an
-/// update.
+/// Returns the first task of the current failure streak, given a slot's tasks oldest first. A success, a long
+/// run or an update ends a streak.
 pub(crate) fn streak_start<'s>(slot: impl DoubleEndedIterator<Item = &'s Arc<Task>>) -> Option<&'s Task> {
     let (mut first, mut version): (Option<&'s Task>, Option<u64>) = (None, None);
     for task in slot.rev() {
@@ -138,9 +138,10 @@ pub(crate) fn streak_start<'s>(slot: impl DoubleEndedIterator<Item = &'s Arc<Tas
     first
 }
 
-/// Whether a task matches its service's present specification. An update that does not change the template
-/// keeps the tasks, which then have an older version number. Without the comparison, clients that wait for an
-/// update by this filter would wait for ever.
+/// Returns whether a task matches its service's current spec.
+///
+/// Templates are compared as well as versions, because an update that leaves the template unchanged keeps its
+/// tasks. Clients that poll this filter would otherwise wait forever.
 pub fn is_up_to_date(service: &Service, task: &Task) -> bool {
     service.spec_version == task.spec_version || *task.spec == *template_of(service)
 }
@@ -152,7 +153,8 @@ mod tests {
     use gantry_model::time::Time;
     use jiff::Timestamp;
 
-    /// Takes the state, the minutes of running and the spec version of each task, and returns a position.
+    /// Returns the index at which the streak starts, given each task's state, minutes of runtime and spec
+    /// version.
     fn start(tasks: &[(TaskState, u64, u64)]) -> Option<u64> {
         let began = Time::from(Timestamp::UNIX_EPOCH);
         let task = |(slot, &(state, minutes, spec_version)): (u64, &(TaskState, u64, u64))| {

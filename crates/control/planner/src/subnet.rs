@@ -1,24 +1,24 @@
-//! Subnets and the addresses in them: how networks are divided, and which addresses of a network are in use.
+//! Subnet arithmetic and tracking of allocated addresses.
 
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_model::subnet::{from_bits, to_bits};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// The address of `10.0.1.7/24` or `10.0.1.7`.
+/// Parses the address in `10.0.1.7/24` or `10.0.1.7`.
 pub fn address_of(text: &str) -> Option<IpAddr> {
     text.split_once('/').map_or(text, |(address, _)| address).parse().ok()
 }
 
-/// The subnets of this prefix length in a network, in ascending order.
+/// Splits a network into subnets of length `prefix`, in ascending order.
 pub fn subnets(of: Subnet, prefix: u8) -> impl Iterator<Item = Subnet> {
     let prefix = Subnet::new(of.address(), prefix.max(of.prefix())).prefix();
     let step = Subnet::new(of.address(), prefix).size();
     (0..of.size() / step).map_while(move |n| Some(Subnet::new(of.nth(n * step)?, prefix)))
 }
 
-/// The first and last address for hosts. In a network with one or two addresses, hosts may have all of them
-/// (RFC 3021, RFC 6164).
+/// Returns the first and last host address. In a network with one or two addresses, all are usable (RFC 3021,
+/// RFC 6164).
 pub fn hosts(of: Subnet) -> (IpAddr, IpAddr) {
     let (first, last) = (of.network().address(), of.last());
     match of.nth(1) {
@@ -28,20 +28,20 @@ pub fn hosts(of: Subnet) -> (IpAddr, IpAddr) {
     }
 }
 
-/// A set of addresses: one bit for each, in blocks of 256. A set for a /16 takes 8 KiB at most.
+/// A reference-counted address set, stored as bitmaps of 256 addresses. A /16 takes at most 8 KiB.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AddressSet {
     blocks: BTreeMap<u128, [u64; 4]>,
-    /// How many further holders an address has. Within a batch, the new holder may be added before the old
+    /// Number of additional holders per address. Within a batch, the new holder may be added before the old
     /// one is removed.
     shared: BTreeMap<u128, u32>,
-    /// The addresses that were taken last, for IPv4 and IPv6.
+    /// Most recently allocated IPv4 and IPv6 address.
     cursors: [u128; 2],
 }
 
 impl AddressSet {
-    /// Adds a holder of an address. Returns whether the address was free. Only then it counts as the one that was taken
-    /// last: an object that is written again must not bring the search back to its own address.
+    /// Adds a holder and returns whether the address was free. The allocation cursor moves only in that case,
+    /// so rewriting an object does not rewind it.
     pub fn insert(&mut self, address: IpAddr) -> bool {
         let (block, word, bit) = place(to_bits(address));
         let word = &mut self.blocks.entry(block).or_default()[word];
@@ -55,7 +55,7 @@ impl AddressSet {
         new
     }
 
-    /// Removes one holder of an address. Returns whether it had one.
+    /// Removes one holder and returns whether the address was in use.
     pub fn remove(&mut self, address: IpAddr) -> bool {
         if let Some(others) = self.shared.get_mut(&to_bits(address)) {
             *others -= 1;
@@ -74,20 +74,19 @@ impl AddressSet {
         old
     }
 
-    /// Whether the set is empty.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.blocks.is_empty()
     }
 
-    /// Whether an address is in the set.
+    /// Returns whether `address` is in use.
     pub fn contains(&self, address: IpAddr) -> bool {
         let (block, word, bit) = place(to_bits(address));
         self.blocks.get(&block).is_some_and(|words| words[word] & bit != 0)
     }
 
-    /// The next free address after the one that was taken last; after the end of the range, the search
-    /// continues at its beginning. So a freed address is reused as late as possible, because clients may
-    /// still hold it.
+    /// Returns the next free address after the most recently allocated one, wrapping around within the range.
+    /// This delays the reuse of freed addresses, which clients may have cached.
     pub fn next_free(&self, first: IpAddr, last: IpAddr) -> Option<IpAddr> {
         let cursor = self.cursors[usize::from(first.is_ipv6())];
         let (first, last) = (to_bits(first), to_bits(last));
@@ -152,7 +151,8 @@ mod tests {
         assert_eq!(subnets(net("fd00::/48"), 64).nth(0x1f), Some(net("fd00:0:0:1f::/64")));
         assert_eq!(hosts(net("10.0.0.0/30")), (ip("10.0.0.1"), ip("10.0.0.2")));
         assert_eq!(hosts(net("10.0.0.0/31")), (ip("10.0.0.0"), ip("10.0.0.1")));
-        // The first address belongs to all routers (RFC 4291, 2.6.1). IPv6 has no broadcast address.
+        // The first address is the Subnet-Router anycast address (RFC 4291, section 2.6.1). IPv6 has no
+        // broadcast address.
         assert_eq!(hosts(net("fd00::/126")), (ip("fd00::1"), ip("fd00::3")));
         assert_eq!(address_of("10.0.0.7/24"), Some(ip("10.0.0.7")));
         assert_eq!(address_of("x"), None);

@@ -1,20 +1,18 @@
-//! A table keeps objects by id. Copying it costs almost nothing, and a write copies only the few blocks that
-//! it touches.
+//! A persistent hash table of objects by ID. Cloning is cheap, and a write copies only the blocks that it
+//! touches.
 //!
-//! The store's readers hold whole snapshots while the next batch is applied, and the planner works on a draft
-//! of the state. With a plain map, each of these would copy the pointers of a million tasks.
+//! Readers hold snapshots while the next batch is applied, and the planner works on a draft of the state.
+//! With a plain map, each clone could copy a million task pointers.
 //!
-//! Each object has a *handle*, a small number that it keeps for as long as it is in the table. Indexes refer
-//! to objects by handle. That takes four bytes each, and an index need not change when the object behind a
-//! handle does. Handles are valid only in this copy of the table and in copies made from it. They are never
-//! written to disk.
+//! Each object has a *handle*, a four-byte number that is stable while the object is in the table. Indexes
+//! store handles, so they need no update when an object is replaced. Handles are valid only in this table and
+//! its clones, and are never persisted.
 
 use crate::number_set::NumberSet;
 use crate::radix::{Differing, Iter, Radix};
 use std::sync::Arc;
 
-/// If there are more objects per bucket than this, the number of buckets is raised. A lookup searches its
-/// bucket from the start.
+/// Average bucket length at which the table grows. Lookups scan a bucket linearly.
 const MAX_LOAD_FACTOR: usize = 16;
 /// Factor by which the number of buckets grows.
 const GROWTH_FACTOR: u32 = 4;
@@ -24,15 +22,15 @@ pub type Handle = u32;
 
 /// An object that a table can hold.
 pub trait Keyed {
-    /// The id by which it is found.
+    /// Returns the object's unique key.
     fn key(&self) -> &str;
 }
 
-/// Objects by id, with structural sharing between copies.
+/// A map of objects by ID, with structural sharing between clones.
 #[derive(Debug)]
 pub struct Table<T> {
     objects: Radix<T>,
-    /// For each object in a bucket: a part of its key's hash, and its handle.
+    /// Hash buckets of `(hash tag, handle)` pairs.
     buckets: Radix<Vec<(u32, Handle)>>,
     bucket_count: u32,
     /// Free handles below `end`.
@@ -67,32 +65,32 @@ impl<T> Default for Table<T> {
     }
 }
 
-/// An object that differs between two copies of a table. It is missing where it does not exist.
+/// An object that differs between two versions of a table.
 #[derive(Debug)]
 pub struct Changed<'t, T> {
-    /// What it was.
+    /// The old object, or `None` if it was created.
     pub before: Option<&'t Arc<T>>,
-    /// What it is.
+    /// The new object, or `None` if it was removed.
     pub now: Option<&'t Arc<T>>,
 }
 
 impl<T: Keyed> Table<T> {
-    /// How many objects there are.
+    /// Returns the number of objects.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether the table is empty.
+    /// Returns whether the table is empty.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The object with this id.
+    /// Looks up an object by key.
     pub fn get(&self, key: &str) -> Option<&Arc<T>> {
         self.find(key, Hash::from_key(key)).map(|(_, object)| object)
     }
 
-    /// Whether there is an object with this id.
+    /// Returns whether the table contains `key`.
     pub fn contains(&self, key: &str) -> bool {
         self.get(key).is_some()
     }
@@ -107,14 +105,14 @@ impl<T: Keyed> Table<T> {
         self.remove_at(self.handle(key)?)
     }
 
-    /// All objects, in arbitrary order.
+    /// Iterates over the objects in arbitrary order.
     pub fn iter(&self) -> Iter<'_, T> {
         self.objects.iter()
     }
 
-    /// All objects by ascending id.
+    /// Returns the objects sorted by key.
     pub fn sorted(&self) -> Vec<&Arc<T>> {
-        // Each look at an object misses the processor's cache. The first bytes of its id nearly always decide without one.
+        // Sort by an inline key prefix, which decides most comparisons without a cache miss on the object.
         let start = |object: &Arc<T>| {
             let mut bytes = object.key().bytes();
             u64::from_be_bytes(std::array::from_fn(|_| bytes.next().unwrap_or(0)))
@@ -124,17 +122,17 @@ impl<T: Keyed> Table<T> {
         all.into_iter().map(|(_, object)| object).collect()
     }
 
-    /// The handle of the object with this id.
+    /// Returns the handle for `key`.
     pub(crate) fn handle(&self, key: &str) -> Option<Handle> {
         self.find(key, Hash::from_key(key)).map(|(handle, _)| handle)
     }
 
-    /// The object of a handle.
+    /// Looks up an object by handle.
     pub(crate) fn at(&self, handle: Handle) -> Option<&Arc<T>> {
         self.objects.get(handle)
     }
 
-    /// The objects of a set of handles.
+    /// Resolves a set of handles.
     pub(crate) fn listed<'t>(&'t self, handles: Option<&'t NumberSet>) -> impl Iterator<Item = &'t Arc<T>> {
         handles.into_iter().flat_map(NumberSet::iter).filter_map(|handle| self.at(handle))
     }
@@ -145,7 +143,7 @@ impl<T: Keyed> Table<T> {
         Some((handle, self.remove_at(handle)?))
     }
 
-    /// The object of a handle, for changes. Its key must stay the same.
+    /// Returns a mutable reference to the object at `handle`. The caller must not change its key.
     pub(crate) fn at_mut(&mut self, handle: Handle) -> Option<&mut Arc<T>> {
         self.objects.get_mut(handle)
     }
@@ -173,7 +171,7 @@ impl<T: Keyed> Table<T> {
         (handle, None)
     }
 
-    /// Removes and returns the object of a handle.
+    /// Removes and returns the object at `handle`.
     pub(crate) fn remove_at(&mut self, handle: Handle) -> Option<Arc<T>> {
         let object = self.objects.take(handle)?;
         let bucket = Hash::from_key(object.key()).bucket(self.bucket_count);
@@ -185,21 +183,21 @@ impl<T: Keyed> Table<T> {
         Some(object)
     }
 
-    /// Whether this copy shares everything with another, and so is certainly equal.
+    /// Returns whether both tables share the same storage, which implies equality.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.objects.is_same(&other.objects)
     }
 
-    /// Calls `call` for each handle whose object is not the same one as in `old`, an earlier copy of this
-    /// table.
+    /// Calls `call` for each handle whose object is not pointer-equal to that in `old`, an earlier clone of
+    /// this table.
     pub(crate) fn differences<'t>(&'t self, old: &'t Self, call: &mut Differing<'_, 't, T>) {
         self.objects.differences(&old.objects, call);
     }
 
-    /// The objects that differ from those of `old`, an earlier copy.
+    /// Returns the objects created, replaced or removed since `old`, an earlier clone.
     pub fn changes<'t>(&'t self, old: &'t Self) -> Vec<Changed<'t, T>> {
         let mut changes = Vec::new();
-        // Another object may have got the handle of one that was removed.
+        // A removed object's handle may have been reused.
         self.differences(old, &mut |_, before, after| {
             let gone = before.filter(|gone| !self.contains(gone.key()));
             changes.extend(after.map(|now| Changed { before: old.get(now.key()), now: Some(now) }));
@@ -242,13 +240,13 @@ fn list(buckets: &mut Radix<Vec<(u32, Handle)>>, bucket: u32, entry: (u32, Handl
 }
 
 impl<T: Keyed + Clone> Table<T> {
-    /// The object with this id, for changes in place. Its key must stay the same.
+    /// Returns a mutable reference to an object. The caller must not change its key.
     pub(crate) fn get_mut(&mut self, key: &str) -> Option<&mut T> {
         let handle = self.handle(key)?;
         self.at_mut(handle).map(Arc::make_mut)
     }
 
-    /// The object with this id, for changes in place. It is created if it does not exist.
+    /// Returns a mutable reference to an object, creating it with `make` if necessary.
     pub(crate) fn entry(&mut self, key: &str, make: impl FnOnce(String) -> T) -> &mut T {
         let handle = match self.handle(key) {
             Some(handle) => handle,
@@ -256,7 +254,7 @@ impl<T: Keyed + Clone> Table<T> {
         };
         match self.at_mut(handle) {
             Some(object) => Arc::make_mut(object),
-            None => unreachable!("the object was found or put in above"),
+            None => unreachable!("the object was found or inserted above"),
         }
     }
 }
@@ -278,8 +276,8 @@ impl<T: Keyed> FromIterator<T> for Table<T> {
     }
 }
 
-/// The objects of a new table. If very many are put in one by one between other work, each finds its bucket outside the
-/// processor's cache.
+/// Bulk builder for a table. It avoids the cache miss per bucket that inserts interleaved with other work
+/// would incur.
 pub(crate) struct TableBuilder<T>(Vec<(Hash, Arc<T>)>);
 
 impl<T> Default for TableBuilder<T> {
@@ -295,7 +293,7 @@ impl<T: Keyed> TableBuilder<T> {
         Handle::try_from(self.0.len() - 1).unwrap_or(Handle::MAX)
     }
 
-    /// The table, and the objects that are not in it because an earlier one has their key.
+    /// Builds the table, and also returns the objects omitted because of duplicate keys.
     pub fn finish(self) -> (Table<T>, Vec<Arc<T>>) {
         let (mut table, mut repeated) = (Table::<T>::default(), Vec::new());
         while table.bucket_count as usize * MAX_LOAD_FACTOR < self.0.len() {
@@ -327,9 +325,9 @@ impl<T: Keyed> TableBuilder<T> {
 struct Hash(u64);
 
 impl Hash {
-    /// Multiplies and folds eight bytes at a time. The result is the same on every machine and in every
-    /// version, because the order of a plan must not depend on the process. Ids are random and generated by
-    /// us, so nobody can fill one bucket on purpose.
+    /// Hashes a key by multiplying and folding eight bytes at a time. The hash is stable across machines and
+    /// versions, so plan order is deterministic. Hash flooding is not a concern because the cluster generates
+    /// IDs randomly.
     fn from_key(key: &str) -> Self {
         let mut hash = key.len() as u64;
         for chunk in key.as_bytes().chunks(8) {

@@ -1,13 +1,11 @@
-//! More than one team: what each owner uses, and what it may use (docs/teams.md).
+//! Multi-tenancy: per-owner usage and quotas (docs/teams.md).
 //!
-//! | module | what it holds |
-//! |---|---|
-//! | `ledger` | the [`crate::index::Accounts`] during one decision, with shares |
-//! | `admission` | which specifications a quota refuses |
-//! | `view` | what clients see |
+//! - `ledger` adjusts the [`crate::index::Accounts`] for one decision and computes fair shares.
+//! - `admission` checks service specs against quotas.
+//! - `view` builds the API representation.
 //!
-//! A quota is held twice. A request is refused if the owner's services would ask for too much. And the scheduler lets a task wait
-//! if the owner's tasks hold too much, whoever has made it.
+//! Quotas are enforced twice. Admission rejects a request if the owner's services would exceed the quota, and
+//! the scheduler keeps any task pending while the owner's tasks exhaust it.
 
 mod admission;
 mod ledger;

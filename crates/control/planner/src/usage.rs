@@ -1,8 +1,8 @@
-//! Which images, volumes, networks, secrets and configs the cluster still needs. Garbage collection, `prune`, `rm` and
-//! `down` all ask here.
+//! Determines which images, volumes, networks, secrets and configs the cluster still needs. Used by garbage
+//! collection, `prune`, `rm` and `down`.
 //!
-//! A node knows only its own containers. It knows nothing of a service without tasks, of a job between two runs, or of
-//! what a rollback would start. It asks about the names that it has, and learns nothing about others.
+//! A node sees only its own containers, not services without tasks, idle jobs or rollback targets. It
+//! therefore queries the managers with the names that it has, and the response covers only those names.
 
 use crate::acme::StoredCertificate;
 use crate::change::Change;
@@ -29,13 +29,13 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
-/// For each name that is needed, one of its users.
+/// A map from each needed name to one of its users.
 pub type Users = BTreeMap<String, User>;
 
-/// [`Users`] as nodes get them, with a description such as `service web`.
+/// The wire form of [`Users`], with descriptions such as `service web`.
 pub type Descriptions = BTreeMap<String, String>;
 
-/// Something that needs an object.
+/// A service, job, rollback target or volume move that needs an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum User {
     /// The service with this name, whether or not it has tasks.
@@ -69,15 +69,16 @@ impl User {
         }
     }
 
-    /// Whether it needs the object as it is now, and not only after a rollback.
+    /// Returns whether the object is needed now, as opposed to only after a rollback.
     pub fn is_current(&self) -> bool {
         matches!(self, Self::Service(_) | Self::Job(_) | Self::Move(_))
     }
 
-    /// Whether it prevents the removal of a network, secret or config, which cannot be forced.
+    /// Returns whether this user blocks the removal of a network, secret or config, which cannot be forced.
     ///
-    /// A previous spec does not, because Docker's users rotate a secret with `service update` and `secret rm`. Neither
-    /// does a release of an application without services: `docker stack rm` removes those first, and knows no releases.
+    /// A previous spec does not, because Docker users rotate secrets with `service update` and `secret rm`.
+    /// Neither does a release of an application without services, because `docker stack rm` removes services
+    /// first and is unaware of releases.
     pub fn prevents_removal(&self, state: &State) -> bool {
         match self {
             Self::Service(_) | Self::Job(_) | Self::Move(_) => true,
@@ -100,21 +101,21 @@ impl fmt::Display for User {
     }
 }
 
-/// Nodes only show it, and those of the previous release expect a string.
+/// Serializes as a string, which nodes only display and the previous release expects.
 impl Serialize for User {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
 }
 
-/// A spec that may become a container.
+/// A service spec from which containers may be created.
 #[derive(Clone, Copy)]
 struct Referrer<'s> {
     spec: &'s ServiceSpec,
     source: Source<'s>,
 }
 
-/// Where the spec of a [`Referrer`] is stored.
+/// The origin of a [`Referrer`]'s spec.
 #[derive(Clone, Copy)]
 enum Source<'s> {
     Current(&'s Service),
@@ -123,7 +124,7 @@ enum Source<'s> {
 }
 
 impl<'s> Referrer<'s> {
-    /// Returns `None` if only a rollback would run the spec.
+    /// Returns the service, or `None` if only a rollback would run the spec.
     fn service(self) -> Option<&'s Service> {
         match self.source {
             Source::Current(service) => Some(service),
@@ -146,7 +147,7 @@ impl<'s> Referrer<'s> {
     }
 }
 
-/// Returns the current specs first.
+/// Returns all current, previous and released specs, in that order.
 fn referrers(state: &State) -> impl Iterator<Item = Referrer<'_>> {
     let services = || state.services().iter().map(|service| &**service);
     let current =
@@ -158,8 +159,7 @@ fn referrers(state: &State) -> impl Iterator<Item = Referrer<'_>> {
     current.chain(previous.map(|spec| Referrer { spec, source: Source::Previous })).chain(released)
 }
 
-/// Returns the users of the names that a node has, whether they are those of images, of volumes, or of its own
-/// networks in the form `node/NAME`.
+/// Returns the users of a node's images, volumes and local networks. Network names have the form `node/NAME`.
 pub fn all(state: &State, node: &NodeId, names: &BTreeSet<String>) -> Users {
     let mut users = volumes(state, node, names, Scope::All);
     users.append(&mut images(state, names));
@@ -211,7 +211,8 @@ pub fn config(state: &State, config: &Config) -> impl Iterator<Item = User> {
     object_users(state, &config.spec.labels, config.created_at, refers)
 }
 
-/// A release refers to objects by name. It has no claim to another application's object that took the name later.
+/// Returns the users of an object. Releases refer to objects by name, so they do not count for another
+/// application's object that took the name later.
 fn object_users(
     state: &State,
     labels: &BTreeMap<String, String>,
@@ -228,10 +229,10 @@ fn object_users(
     referring.filter(has_claim).map(move |referrer| referrer.user(state))
 }
 
-/// Returns a service and one of its hosts that has no other valid certificate than the one in this secret.
+/// Returns a service and hostname for which `secret` holds the only valid certificate.
 ///
-/// The caller parses the certificates and the routes: `hosts` returns those that a service serves with TLS. A
-/// certificate from an ACME server has no users, because the cluster orders it again.
+/// The caller parses certificates and routes: `hosts` returns a service's TLS hostnames. ACME certificates
+/// have no users, because the cluster can order them again.
 pub fn certificate(
     state: &State,
     secret: &str,
@@ -249,13 +250,13 @@ pub fn certificate(
     })
 }
 
-/// Returns the users of images. `names` are familiar references, and ids with `sha256:`.
+/// Returns the users of images. `names` holds familiar references and `sha256:` IDs.
 fn images(state: &State, names: &BTreeSet<String>) -> Users {
-    // A hundred thousand jobs have only a few images.
+    // Many jobs share a few images, so parse each reference only once.
     let (mut found, mut seen) = (Users::new(), HashSet::new());
     for referrer in referrers(state) {
         let Some(container) = &referrer.spec.task_template.container_spec else { continue };
-        // With an id, the name is not used, and may belong to a newer image by now.
+        // An image ID takes precedence, since the name may now refer to a newer image.
         let image = if container.image_id.is_empty() { &container.image } else { &container.image_id };
         let images = container.mounted_images().chain([image.as_str()]).filter(|image| seen.insert(*image));
         for name in images.flat_map(forms).filter(|name| names.contains(name)) {
@@ -274,12 +275,12 @@ fn forms(text: &str) -> Vec<String> {
     forms
 }
 
-/// Which users of a volume count.
+/// The set of volume users to consider.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub enum Scope {
     /// All, including rollbacks, replicas that were scaled away, and services that use another node's volume.
     All,
-    /// Only services and jobs that would mount this very volume as they are, or when they are started again.
+    /// Only services and jobs that mount this node's volume under their current spec, including stopped ones.
     Current,
 }
 
@@ -322,7 +323,7 @@ pub fn volumes(state: &State, node: &NodeId, names: &BTreeSet<String>, scope: Sc
     found
 }
 
-/// Returns the slot that has a node's volume to itself, as in the record `VOLUME@SLOT`, or else 0.
+/// Returns the slot that exclusively owns a node's volume through a `VOLUME@SLOT` record, or 0 if none does.
 fn owning_slot(records: &RecordIndex<'_>, node: &NodeId, name: &str) -> u64 {
     let here = records.get(name).iter().filter(|record| record.spec.node_id == *node);
     here.map(|record| Volume::slot_of(&record.metadata.name).unwrap_or(0)).min().unwrap_or(0)
@@ -349,8 +350,8 @@ pub(crate) fn volume_record(state: &State, name: &str) -> Vec<User> {
     volumes(state, &record.spec.node_id, &names, Scope::Current).into_values().collect()
 }
 
-/// Decides which of its volumes a node may remove. Returns the changes that remove their records, and the users of
-/// the others.
+/// Decides which of its volumes a node may remove. Returns the changes that remove their records, and the
+/// users of the others.
 pub fn release_volumes(
     state: &State,
     node: &NodeId,
@@ -370,12 +371,13 @@ pub fn release_volumes(
     (changes, users)
 }
 
-/// Whether a record is for the volume of this node. A machine that has joined again has another node id.
+/// Returns whether a record refers to this node's volume. The data ID also counts, because a machine that
+/// rejoins gets a new node ID.
 fn is_on_node(state: &State, node: &NodeId, name: &str, bound: &Volume) -> bool {
     bound.node_id == *node || state.node(node).is_some_and(|node| has_recorded_data(node, name, bound))
 }
 
-/// Whether the data of a record is gone from its node, and no service waits for it.
+/// Returns whether a record's data is missing from its node and no service needs it.
 fn is_abandoned(state: &State, record: Typed<'_, Volume>) -> bool {
     let (name, bound) = (Volume::name_of(&record.metadata.name), record.spec);
     let lacks_data = |node: &Arc<Node>| node.volumes.is_some() && !has_recorded_data(node, name, bound);
@@ -384,8 +386,8 @@ fn is_abandoned(state: &State, record: Typed<'_, Volume>) -> bool {
         && volume_record(state, &record.metadata.name).is_empty()
 }
 
-/// Whether another node has data under the name that no record accounts for. Without the record, the next service
-/// would take that for its data.
+/// Returns whether another node has unrecorded data under `name`. If the record were removed, the next
+/// service would adopt that stale copy.
 fn leaves_stale_copy(
     state: &State,
     records: &RecordIndex<'_>,
@@ -405,9 +407,11 @@ fn has_recorded_data(node: &Node, name: &str, bound: &Volume) -> bool {
     !bound.id.is_empty() && data_id(node, name) == Some(bound.id.as_str())
 }
 
-/// Returns the changes that give a restored state the present records and moves of volumes. A restore moves no data,
-/// so an old record would lead a service to a stale copy. The record of a volume that was removed since stays only for
-/// a restored service, which then waits instead of starting empty.
+/// Returns the changes that carry the current volume records and moves into a restored state.
+///
+/// A restore moves no data, so an old record could point a service to a stale copy. The record of a volume
+/// removed since the backup is kept only if a restored service uses it, so that the service waits instead of
+/// starting empty.
 pub fn keep_records(restored: &State, present: &State) -> Vec<Change> {
     let kinds = [Volume::KIND, VolumeMove::KIND].map(|kind| present.resources().of_kind(kind));
     let records = kinds.into_iter().flat_map(|table| table.iter()).map(|stored| &stored.raw);

@@ -1,7 +1,6 @@
-//! Checks of clients' specifications before they become changes: Docker's rules, in Docker's words.
+//! Validation of client specs, following Docker's rules and error messages.
 //!
-//! The checked specification is returned with its defaults filled in and names replaced by ids, ready for
-//! [`crate::edit`].
+//! Validators return the spec with defaults filled in and names resolved to IDs, ready for [`crate::edit`].
 
 mod data;
 mod handover;
@@ -23,8 +22,8 @@ use crate::error::spec;
 use crate::usage::User;
 use std::collections::BTreeSet;
 
-/// The rule for names of services, networks and the cluster: each must be valid in a DNS name (SwarmKit's
-/// `validateAnnotations`).
+/// Checks that a service, network or cluster name is a valid DNS label, like SwarmKit's
+/// `validateAnnotations`.
 fn check_dns_name(name: &str) -> Result<(), ValidationError> {
     if name.is_empty() {
         return spec("meta: name must be provided");
@@ -52,7 +51,7 @@ fn needed_by_releases(kind: &str, name: &str, users: &[User]) -> Option<String> 
     })
 }
 
-/// Whether a name is in use. Names that differ only in case would be one name in DNS.
+/// Returns whether a name is in use, ignoring case as DNS does.
 fn is_taken<'n>(name: &str, mut known: impl Iterator<Item = &'n String>) -> bool {
     known.any(|known| known.eq_ignore_ascii_case(name))
 }

@@ -1,9 +1,9 @@
-//! Keeps each task with its data.
+//! Volume affinity, which keeps each task on the node that holds its data.
 //!
-//! A local volume has a [`Volume`] record that binds it to a node. The scheduler asks [`locate`] for the node of a
-//! task, and calls [`claim`] when it assigns one. [`observe`] completes the records from what nodes report.
+//! A [`Volume`] record binds a local volume to a node. The scheduler calls [`locate`] to find a task's node
+//! and [`claim`] when assigning it. [`observe`] completes the records from node reports.
 //!
-//! The bind mounts of applications have such records too. A deployment writes them, with [`pin`].
+//! Application bind mounts have the same kind of record, which deployments write through [`pin`].
 
 pub mod change;
 pub mod pin;
@@ -34,14 +34,14 @@ const MAX_PATH_LEN: usize = 4096;
 /// The node that a task must run on.
 #[derive(Debug, Clone)]
 pub struct Location {
-    /// The node.
+    /// The node that holds the data.
     pub node: Arc<Node>,
-    /// The name of the record of a volume that is there.
+    /// Record name of the volume that determined the node.
     pub volume: String,
 }
 
 impl Location {
-    /// Says that the node takes no tasks at all, if that is so.
+    /// Returns an explanation if the node is down, drained or paused.
     pub fn outage(&self) -> Option<String> {
         Some(self.explain(match self.node.availability() {
             _ if self.node.status.state != NodeState::Ready => "is down",
@@ -60,67 +60,70 @@ impl Location {
     }
 }
 
-/// Why no node can give a task its data.
+/// The reason that a task's data is unavailable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
     /// The node was removed.
     #[error(
-        "volume {volume} is on node {node}, which is no longer in the cluster. To use a restored copy or an empty volume, run `gantry volume bind {volume} NODE`"
+        "volume {volume} is on node {node}, which is no longer in the cluster; to use a restored copy or \
+         an empty volume, run `gantry volume bind {volume} NODE`"
     )]
     NodeRemoved {
         /// The name of the record.
         volume: String,
-        /// The node's id.
+        /// ID of the removed node.
         node: NodeId,
     },
-    /// The node has no such volume, or another one with its name.
+    /// The volume is missing from its node, or was replaced by another with the same name.
     #[error(
-        "volume {volume} is missing on node {hostname}, or was replaced. Put its directory back. To use a restored copy or an empty volume, run `gantry volume bind {volume} {hostname}`"
+        "volume {volume} is missing on node {hostname}, or was replaced; restore its directory, or run \
+         `gantry volume bind {volume} {hostname}` to use a restored copy or an empty volume"
     )]
     Missing {
         /// The name of the record.
         volume: String,
-        /// The node's host name.
+        /// The node's hostname.
         hostname: String,
     },
     /// There is no record, and several nodes have data under the name.
-    #[error("several nodes have a volume {volume}: {}. Choose one with `gantry volume bind {volume} NODE`", .hostnames.join(", "))]
+    #[error("volume {volume} exists on several nodes: {}; choose one with `gantry volume bind {volume} NODE`", .hostnames.join(", "))]
     Ambiguous {
         /// The name of the volume.
         volume: String,
-        /// The nodes' host names.
+        /// Hostnames of the nodes that have data.
         hostnames: Vec<String>,
     },
     /// Two volumes of the task are on different nodes.
-    #[error("its volumes are on different nodes: {} on {}, and {} on {}. Bring them together with `gantry volume move VOLUME NODE`", .0[0].0, .0[0].1, .0[1].0, .0[1].1)]
+    #[error("its volumes are on different nodes: {} on {}, and {} on {}; move them to one node with `gantry volume move VOLUME NODE`", .0[0].0, .0[0].1, .0[1].0, .0[1].1)]
     Split(Box<[(String, String); 2]>),
     /// There is no record, and a node that may have the volume runs the previous release.
     #[error(
-        "volume {volume} may be on node {hostname}, which has not reported its volumes. Upgrade that node, or run `gantry volume bind {volume} NODE`"
+        "volume {volume} may be on node {hostname}, which has not reported its volumes; upgrade that node \
+         or run `gantry volume bind {volume} NODE`"
     )]
     Unreported {
         /// The name of the volume.
         volume: String,
-        /// The node's host name.
+        /// The node's hostname.
         hostname: String,
     },
-    /// Nothing tells which node has the source of a bind mount.
-    #[error("{} is not pinned to a node. Run `gantry up` on the node that has it, or `gantry volume bind {record} NODE`", Volume::describe(.record))]
+    /// The node that holds a bind mount's source is unknown.
+    #[error("{} is not pinned to a node; run `gantry up` on the node that has it, or `gantry volume bind {record} NODE`", Volume::describe(.record))]
     Unpinned {
         /// The name of the missing record.
         record: String,
     },
     /// This release cannot parse the record.
-    #[error("the record of volume {0} is invalid. Replace it with `gantry volume bind {0} NODE`")]
+    #[error("the record of volume {0} is invalid; replace it with `gantry volume bind {0} NODE`")]
     Invalid(String),
-    /// A move has stopped the tasks of the volume with this record.
-    #[error("volume {0} is moving to another node. See `gantry volume ls --cluster`")]
+    /// The volume is being moved, and its tasks are stopped until the move completes.
+    #[error("volume {0} is moving to another node; see `gantry volume ls --cluster`")]
     Moving(String),
 }
 
 /// A volume or a host path that a task needs.
 struct Need {
-    /// Its name on the node. For a host path, the name of the record that the replicas share.
+    /// Volume name on the node or, for a host path, the record name that the replicas share.
     name: String,
     /// The name of its record, which may not exist yet.
     record: String,
@@ -140,12 +143,12 @@ fn record<'s>(state: &'s State, name: &str) -> Option<&'s Volume> {
     state.resources().get::<Volume>(name).map(|record| record.spec)
 }
 
-/// Returns what a node has reported under a volume's name.
+/// Returns a node's inventory entry for a volume.
 pub fn reported<'n>(node: &'n Node, name: &str) -> Option<&'n LocalVolume> {
     node.volumes.as_ref()?.get(&inventory_key(name))
 }
 
-/// Returns the id of the data that a node has under a volume's name. It is empty if no task has used the data.
+/// Returns the data ID of a node's volume. The ID is empty if no task has used the data.
 pub(crate) fn data_id<'n>(node: &'n Node, name: &str) -> Option<&'n str> {
     match reported(node, name)? {
         LocalVolume::Data(id) => Some(id.as_str()),
@@ -153,7 +156,8 @@ pub(crate) fn data_id<'n>(node: &'n Node, name: &str) -> Option<&'n str> {
     }
 }
 
-/// Returns the mount points of a service's anonymous volumes, except those at which `template` mounts something else.
+/// Returns the mount points of a service's anonymous volumes, except those at which `template` mounts
+/// something else.
 fn anonymous_paths<'s>(service: &'s Service, template: &'s TaskSpec) -> impl Iterator<Item = &'s String> {
     service.anonymous_volumes.iter().filter(|path| {
         let mount =
@@ -162,15 +166,15 @@ fn anonymous_paths<'s>(service: &'s Service, template: &'s TaskSpec) -> impl Ite
     })
 }
 
-/// Whether a slot's new task must not run beside its old one.
+/// Returns whether a slot's old and new tasks must not overlap because they write to the same data.
 pub(crate) fn is_exclusive(service: &Service) -> bool {
     let has_anonymous = anonymous_paths(service, &service.spec.task_template).next().is_some();
     service.spec.task_template.handover.is_empty()
         && (has_anonymous || exclusive_source(&service.spec).is_some())
 }
 
-/// Returns a volume or host path that only one container writes to. If several replicas write to the same one, the
-/// user has declared that they can share it.
+/// Returns a volume or host path that only one container writes to. If several replicas write to the same
+/// one, the user has declared that they can share it.
 pub(crate) fn exclusive_source(spec: &ServiceSpec) -> Option<&str> {
     let template = &spec.task_template;
     let is_shared = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. }) && !is_spread(spec);
@@ -180,7 +184,8 @@ pub(crate) fn exclusive_source(spec: &ServiceSpec) -> Option<&str> {
     sources.find(|source| template.handover.is_empty() && (!is_shared || source.contains(".Task.Slot")))
 }
 
-/// Whether no two replicas of a service can run on one node. Then each has its own volumes, as in Swarm.
+/// Returns whether a service is limited to one replica per node. Each replica then has its own volumes, as in
+/// Swarm.
 pub(crate) fn is_spread(spec: &ServiceSpec) -> bool {
     excludes_siblings(&spec.task_template, spec.ports())
 }
@@ -190,7 +195,7 @@ fn excludes_siblings(template: &TaskSpec, ports: &[PortConfig]) -> bool {
     template.placement.max_replicas == 1 || ports.iter().any(is_fixed)
 }
 
-/// Returns a volume that the replicas of a service write to together, and so keeps them on one node.
+/// Returns a volume that all replicas write to, which confines them to one node.
 pub(crate) fn shared_by_replicas(spec: &ServiceSpec) -> Option<&str> {
     let is_shared = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. }) && !is_spread(spec);
     let mut mounts =
@@ -198,14 +203,14 @@ pub(crate) fn shared_by_replicas(spec: &ServiceSpec) -> Option<&str> {
     mounts.find(|mount| mount.is_node_bound() && mount.is_writable_data()).map(|mount| mount.source.as_str())
 }
 
-/// Whether a replica of this service has a volume with this name to itself.
+/// Returns whether any replica has its own instance of `volume`.
 pub(crate) fn has_own_copy(state: &State, service: &Service, volume: &str) -> bool {
     state
         .tasks_of_service(&service.id)
         .any(|task| needs(state, task).iter().any(|it| it.name == volume && it.record != volume))
 }
 
-/// Whether it matters which slots of a service exist, because each may have its own data.
+/// Returns whether a service has node-bound data, so that its slots are not interchangeable.
 pub(crate) fn has_bound_volumes(service: &Service) -> bool {
     let template = &service.spec.task_template;
     template.mounts().iter().any(|mount| mount.is_node_bound())
@@ -214,7 +219,7 @@ pub(crate) fn has_bound_volumes(service: &Service) -> bool {
 }
 
 fn needs(state: &State, task: &Task) -> Vec<Need> {
-    // A task without a service id stands for a service that does not exist yet.
+    // A task without a service ID is a placeholder for a service that does not exist yet.
     let service = state.service(&task.service_id);
     let is_orphan = service.is_none() && !task.service_id.is_empty();
     let has_mounts =
@@ -241,7 +246,7 @@ fn needs(state: &State, task: &Task) -> Vec<Need> {
             .unwrap_or_else(|| name.clone());
         Need { name, record }
     };
-    // The node refuses an invalid name, and says why.
+    // Skip invalid names. The node rejects them and reports the error.
     let volumes = named.chain(anonymous).filter(|(name, _)| check_volume_name(name).is_ok());
     host_paths.into_iter().map(|name| (name, false)).chain(volumes).map(need).collect()
 }
@@ -255,7 +260,8 @@ pub(crate) fn record_names(state: &State, task: &Task) -> Vec<String> {
 ///
 /// # Errors
 ///
-/// Says why the task has to wait.
+/// Returns [`Unavailable`] if the data is missing, being moved or split across nodes, or if its node cannot
+/// be determined.
 pub fn locate(state: &State, task: &Task) -> Result<Option<Location>, Unavailable> {
     let (needs, mut found): (_, Option<Location>) = (needs(state, task), None);
     for need in &needs {
@@ -272,7 +278,8 @@ pub fn locate(state: &State, task: &Task) -> Result<Option<Location>, Unavailabl
             None => found = Some(Location { node: Arc::clone(node), volume: need.record.clone() }),
         }
     }
-    // A user may have created a volume with labels or a size. It is empty, so it is no reason to wait.
+    // Prefer a node where a user pre-created the volume, for example with labels or a size. It is empty, so
+    // do not wait for an unavailable node.
     let prepared = |need: &Need| {
         let is_empty =
             |node: &&Arc<Node>| reported(node, &need.name) == Some(&LocalVolume::Empty) && is_open(node);
@@ -283,11 +290,11 @@ pub fn locate(state: &State, task: &Task) -> Result<Option<Location>, Unavailabl
     Ok(found.or_else(|| needs.iter().filter(|need| need.record == need.name).find_map(prepared)))
 }
 
-/// Like [`locate`], for the first replica of a service that need not exist.
+/// Locates the data of a service's first replica. The service need not exist yet.
 ///
 /// # Errors
 ///
-/// Says why its task would have to wait.
+/// Fails under the same conditions as [`locate`].
 pub fn locate_service(state: &State, spec: &ServiceSpec) -> Result<Option<Location>, Unavailable> {
     locate(state, &first_task(state, spec))
 }
@@ -349,7 +356,7 @@ fn node_of<'s>(state: &'s State, task: &Task, need: &Need) -> Result<Option<&'s 
     };
     let has_data = |node: &&Arc<Node>| data_id(node, &need.name) == Some(bound.id.as_str());
     let Some(node) = state.node(&bound.node_id) else {
-        // A machine that joins again has a new id, but the same disk.
+        // A machine that rejoins has a new node ID but the same disk.
         let mut holders = state.nodes().iter().filter(has_data).filter(|_| !bound.id.is_empty());
         return match (holders.next(), holders.next()) {
             (Some(node), None) => Ok(Some(node)),
@@ -366,7 +373,8 @@ fn node_of<'s>(state: &'s State, task: &Task, need: &Need) -> Result<Option<&'s 
     Ok(Some(node))
 }
 
-/// Whether a provisional record protects nothing: its node has no such data, and no task is about to create it.
+/// Returns whether a provisional record can be ignored because its node has no such data and no task is about
+/// to create it.
 fn is_void(state: &State, need: &Need, bound: &Volume) -> bool {
     let Some(node) = state.node(&bound.node_id).filter(|node| bound.provisional && node.volumes.is_some())
     else {
@@ -384,7 +392,7 @@ fn is_void(state: &State, need: &Need, bound: &Volume) -> bool {
     }
 }
 
-/// Looks for a volume that existed before its record: a user has created or restored it, or an earlier release.
+/// Locates a volume that has no record because a user or an earlier release created or restored it.
 fn unrecorded<'s>(state: &'s State, task: &Task, need: &Need) -> Result<Option<&'s Arc<Node>>, Unavailable> {
     let has_data = |node: &&Arc<Node>| {
         data_id(node, &need.name).is_some()
@@ -409,7 +417,7 @@ fn unrecorded<'s>(state: &'s State, task: &Task, need: &Need) -> Result<Option<&
         hostnames.sort_unstable();
         return Err(Unavailable::Ambiguous { volume: need.name.clone(), hostnames });
     }
-    // A service that was stopped before an upgrade has no task that would tell.
+    // A service that was stopped before an upgrade has no task that reveals its node.
     let was_stopped = state
         .service(&task.service_id)
         .and_then(|service| service.previous_spec.as_deref())
@@ -436,20 +444,20 @@ pub(crate) fn records<'s>(state: &'s State, name: &'s str) -> impl Iterator<Item
     state.resources().all::<Volume>().filter(move |record| Volume::name_of(&record.metadata.name) == name)
 }
 
-/// Returns the node to which a name is bound, unless that protects nothing.
+/// Returns the node that a volume is bound to, ignoring unused provisional records.
 pub(crate) fn bound_node<'s>(state: &'s State, name: &str) -> Option<&'s NodeId> {
     let need = Need { name: name.to_owned(), record: name.to_owned() };
     record(state, name).filter(|bound| !is_void(state, &need, bound)).map(|bound| &bound.node_id)
 }
 
-/// All records by the name of their volume, for callers that ask about many volumes.
+/// An index of records by volume name, for bulk lookups.
 pub struct RecordIndex<'s> {
     state: &'s State,
     by_name: HashMap<&'s str, Vec<Typed<'s, Volume>>>,
 }
 
 impl<'s> RecordIndex<'s> {
-    /// Reads all records once.
+    /// Builds the index from all volume records.
     pub fn new(state: &'s State) -> Self {
         let mut by_name: HashMap<&'s str, Vec<Typed<'s, Volume>>> = HashMap::new();
         for record in state.resources().all::<Volume>() {
@@ -463,12 +471,13 @@ impl<'s> RecordIndex<'s> {
         self.by_name.get(name).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// Whether a node's volume is a spare copy: its name is bound to another node, which has other data under that name.
+    /// Returns whether a node's volume is a spare copy, meaning that the name is bound to different data on
+    /// another node.
     pub fn is_copy(&self, node: &Node, name: &str) -> bool {
         let Some(own) = data_id(node, name) else { return false };
         let bound = record(self.state, name).filter(|bound| bound.node_id != node.id);
         let other = bound.and_then(|bound| data_id(self.state.node(&bound.node_id)?, name));
-        // A machine that has joined again is in the cluster twice, with the same volume.
+        // A machine that rejoined appears twice with the same volume.
         other.is_some_and(|other| other != own || own.is_empty())
             && !self
                 .get(name)
@@ -488,7 +497,7 @@ pub(crate) fn writer<'s>(state: &'s State, record: &str, node: &NodeId) -> Optio
     Some((&**state.tasks_of_node(&node.id).find(uses)?, &**node))
 }
 
-/// Binds the volumes of a task to the node that it is about to get, and tells the task which ids to expect there.
+/// Binds a task's volumes to `node` and stores the expected data IDs in the task.
 pub(crate) fn claim(draft: &mut Draft<'_>, handle: Handle, node: &Node) {
     let Some(task) = draft.state.tasks.at(handle) else { return };
     let needs = needs(&draft.state, task);
@@ -510,8 +519,8 @@ pub(crate) fn claim(draft: &mut Draft<'_>, handle: Handle, node: &Node) {
     draft.put_task(task);
 }
 
-/// Returns a task of a restored state with the present ids of its volumes, if it lacks any. A task that was assigned
-/// before its volume existed would accept an empty one.
+/// Returns a restored task with its missing volume IDs filled in, or `None` if it lacks none. Without the
+/// IDs, a task assigned before its volume existed would accept an empty one.
 pub(crate) fn with_present_ids(restored: &State, present: &State, task: &Task) -> Option<Task> {
     if !holds_resources(task) {
         return None;
@@ -539,7 +548,7 @@ fn put(draft: &mut Draft<'_>, name: &str, volume: &Volume) {
     draft.put_volume(resource);
 }
 
-/// Whether a user has bound one of a task's volumes to another node.
+/// Returns whether a user has rebound one of a task's volumes to another node.
 pub(crate) fn is_displaced(state: &State, task: &Task) -> bool {
     let is_elsewhere = |need: &Need| {
         record(state, &need.record).is_some_and(|bound| bound.node_id != task.node_id && !bound.provisional)
@@ -547,8 +556,8 @@ pub(crate) fn is_displaced(state: &State, task: &Task) -> bool {
     needs(state, task).iter().any(is_elsewhere)
 }
 
-/// Records what the tasks of a service tell about its volumes: the mount points of anonymous ones, the ids, and the
-/// nodes of those that the scheduler did not know when it placed the task.
+/// Updates a service's volume records from task reports: anonymous mount points, data IDs, and the nodes of
+/// volumes unknown at scheduling time.
 pub(crate) fn observe(draft: &mut Draft<'_>, id: &ServiceId) {
     let Some(service) = draft.state.service(id).cloned() else { return };
     // The volumes of an earlier spec may have been removed since.
@@ -606,15 +615,15 @@ fn observe_volume(draft: &mut Draft<'_>, task: &Task, need: &Need) {
     };
     let Some(bound) = record(state, &need.record) else { return };
     if bound.node_id == task.node_id {
-        // A task that ended before `gantry volume bind` knows only the earlier volume.
+        // A task that exited before `gantry volume bind` reports the old volume.
         let is_current =
             !task.status.state.is_terminal() || bound.provisional || task.ended_at > old.metadata.updated_at;
         if bound.id.is_empty() && !here.provisional && is_current {
             put(draft, &need.record, &here);
         }
     } else if is_live(task) && old.metadata.updated_at.is_none() && need.record == need.name {
-        // The record is new in this plan, so the task was placed without one, by the previous release. That gave each
-        // node its own volume of this name. Every replica keeps the one that it uses.
+        // The record is new in this plan, so the previous release scheduled the task, giving each node its
+        // own volume of this name. Let each replica keep its volume.
         put(draft, &Volume::replica_record(&need.name, &task.service_name, task.slot), &here);
     }
 }

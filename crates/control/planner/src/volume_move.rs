@@ -1,7 +1,7 @@
 //! Moves volumes, and the services that use them, to another node (docs/volumes.md).
 //!
-//! A move is a [`VolumeMove`] resource, so it outlives its client, the leader and the daemons of both nodes. It
-//! advances in [`report`], when the target has done its part, and in each plan.
+//! A move is a [`VolumeMove`] resource, so it outlives its client, the leader and the daemons of both nodes.
+//! It advances in [`report`], when the target has done its part, and in each plan.
 //!
 //! ```text
 //! phase        records  tasks    source   target               ends when
@@ -14,16 +14,18 @@
 //! Succeeded
 //! ```
 //!
-//! The [`Volume`] records alone say which copy is authoritative. They change in the same batch as the phase, and that
-//! batch fails if another has changed the move first. Every phase before `Cleaning` can end in `Failed`:
+//! The [`Volume`] records alone say which copy is authoritative. They change in the same batch as the phase,
+//! and that batch fails if another has changed the move first. Every phase before `Cleaning` can end in
+//! `Failed`:
 //!
 //! - Before the commit, the records are unchanged. The tasks start again on the source.
-//! - In `Publishing`, no task has used the target's copy, so the records return to the source. That happens only if
-//!   the source is up and has its copy, because the target then deletes its staging directory.
-//! - In `Starting`, a task may have written to the target's copy. The records stay, and the source keeps its copy.
+//! - In `Publishing`, no task has used the target's copy, so the records return to the source. That happens
+//!   only if the source is up and has its copy, because the target then deletes its staging directory.
+//! - In `Starting`, a task may have written to the target's copy. The records stay, and the source keeps its
+//!   copy.
 //!
-//! A *fenced* volume cannot be mounted. A node lifts the fence, and deletes a staging directory, when a current
-//! assignment no longer has the move. Only `Cleaning` deletes a volume.
+//! A *fenced* volume cannot be mounted. A node lifts the fence, and deletes a staging directory, when a
+//! current assignment no longer has the move. Only `Cleaning` deletes a volume.
 
 mod group;
 
@@ -52,20 +54,21 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Keeps a cancelled move in the store until the leader has undone it.
+/// Finalizer that keeps a canceled move in the store until the leader has rolled it back.
 const FINALIZER: &str = "gantry.volume-move";
-/// How long the copy may make no progress while the services run. It includes the pulls of their images.
+/// Maximum time without progress while the services are still running, including image pulls.
 const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// The same for each phase in which the services do not run.
+/// Maximum time without progress in each phase during which the services are stopped.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// How long the source may take to remove its copies.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2 * 60);
-/// How long a service may be unhealthy on the target. Its container keeps running after that, but can be moved again.
+/// How long a service may be unhealthy on the target. Its container keeps running after that, but can be
+/// moved again.
 const UNHEALTHY_TIMEOUT: Duration = Duration::from_secs(2 * 60);
-/// After so many restarts of a task on the target, the move has failed. With their delays, that is at least a minute
-/// for a service that waits for its database.
+/// Number of task restarts on the target after which the move fails. With backoff, this gives a service at
+/// least a minute to wait for its database.
 const MAX_RESTARTS: u32 = 7;
-/// How long a move is kept after its end.
+/// Retention for finished moves.
 const RETENTION: Duration = Duration::from_secs(60 * 60);
 /// How many characters of a node's error are stored.
 const MAX_REASON_LEN: usize = 500;
@@ -81,19 +84,19 @@ fn hostname<'s>(state: &'s State, id: &'s NodeId) -> &'s str {
     state.node(id).map_or(id.as_str(), |node| &node.description.hostname)
 }
 
-/// Returns the move that is under way for a volume's record.
+/// Returns the move in progress for a volume record, if any.
 pub fn active<'s>(state: &'s State, record: &str) -> Option<Typed<'s, VolumeMove>> {
     state.resources().all::<VolumeMove>().find(|item| item.status.is_moving(record))
 }
 
-/// Returns the change that starts a move which a client has written. Asking for a move that is under way is no error.
+/// Returns the change that starts a requested move. Repeating the request for a move in progress is a no-op.
 pub(crate) fn admit(state: &State, item: Move<'_>) -> Result<Vec<Change>> {
     let is_same_target = item.spec.node_id.is_empty() || item.spec.node_id == item.status.target;
     if item.status.phase.is_active() && is_same_target && item.metadata.deleted_at.is_none() {
         return Ok(Vec::new());
     }
-    let status =
-        begin(state, item).or_else(|error| refuse(format!("move volume {}: {error}", item.metadata.name)))?;
+    let status = begin(state, item)
+        .or_else(|error| refuse(format!("cannot move volume {}: {error}", item.metadata.name)))?;
     let mut resource = item.raw.with_status(&status);
     (resource.metadata.finalizers, resource.metadata.deleted_at) = (vec![FINALIZER.to_owned()], None);
     Ok(vec![Change::force(resource.into())])
@@ -101,28 +104,31 @@ pub(crate) fn admit(state: &State, item: Move<'_>) -> Result<Vec<Change>> {
 
 fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
     if state.feature_version() == 0 {
-        return refuse("the cluster's upgrade is not finished. Run `gantry swarm finalize-upgrade` first");
+        return refuse("the cluster upgrade is not finished; run `gantry swarm finalize-upgrade` first");
     }
     let name = &item.metadata.name;
     let Some(record) = state.resources().get::<Volume>(name) else {
-        return refuse("no service has used a volume of this name. See `gantry volume ls --cluster`");
+        return refuse("no service has used a volume with this name; see `gantry volume ls --cluster`");
     };
     if Volume::host_path(name).is_some() {
         return refuse(
-            "it is a host path. Stop its services, copy it, name the new node in deploy.placement.constraints, and run `gantry up`",
+            "it is a host path; stop its services, copy it, name the new node in \
+             deploy.placement.constraints, and run `gantry up`",
         );
     }
     let is_ready = |node: &&Arc<Node>| node.status.state == NodeState::Ready;
     let Some(source) = state.node(&record.spec.node_id).filter(is_ready) else {
         return refuse(format!(
-            "its node, {}, is down. Bring that back, or restore a backup and run `gantry volume bind {name} NODE`",
+            "its node, {}, is down; bring the node back online, or restore a backup and run `gantry volume \
+             bind {name} NODE`",
             hostname(state, &record.spec.node_id)
         ));
     };
     let group = Group::collect(state, source, std::slice::from_ref(name));
     if let Some(other) = group.records.iter().find_map(|record| active(state, record)) {
         return refuse(format!(
-            "it is already moving to node {}. Wait for that, or run `gantry volume move --cancel {}`",
+            "it is already moving to node {}; wait for the move to finish or run `gantry volume move \
+             --cancel {}`",
             hostname(state, &other.status.target),
             other.metadata.name
         ));
@@ -139,7 +145,7 @@ fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
         choose_target(state, source, check)?
     } else {
         let Some(target) = state.node(&item.spec.node_id) else {
-            return refuse(format!("there is no node with the id {}", item.spec.node_id));
+            return refuse(format!("no node with ID {}", item.spec.node_id));
         };
         if target.id == source.id {
             return refuse(format!("it is already on node {}", source.description.hostname));
@@ -159,7 +165,7 @@ fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
     })
 }
 
-/// Checks that a volume can leave its node, and gives it its new id.
+/// Checks that a volume can be moved and derives its data ID on the target.
 fn moved_volume(state: &State, source: &Node, name: &str, move_id: &str) -> Result<MovedVolume> {
     let host = &source.description.hostname;
     let expects_other = |id: &str| {
@@ -170,7 +176,8 @@ fn moved_volume(state: &State, source: &Node, name: &str, move_id: &str) -> Resu
         Some(LocalVolume::Data(id)) if !expects_other(id) => id.clone(),
         _ => {
             return refuse(format!(
-                "node {host} does not have the data of volume {name}. If its service is starting, try again. To go on without data, run `gantry volume bind {name} NODE`"
+                "node {host} does not have the data of volume {name}; retry if its service is still \
+                 starting, or run `gantry volume bind {name} NODE` to continue without the data"
             ));
         }
     };
@@ -179,7 +186,7 @@ fn moved_volume(state: &State, source: &Node, name: &str, move_id: &str) -> Resu
     };
     if let Some(task) = state.tasks_of_node(&source.id).find(is_global_user) {
         return refuse(format!(
-            "global service {} uses volume {name} on node {host}. Remove that mount first",
+            "global service {} uses volume {name} on node {host}; remove that mount first",
             task.service_name
         ));
     }
@@ -201,12 +208,13 @@ fn check_vacant(state: &State, target: &Node, volumes: &[MovedVolume]) -> Result
                 .any(|other| other.status.volumes_on(&target.id).any(|other| other == name));
         if is_claimed {
             return refuse(format!(
-                "another replica has its own volume {name} on node {host}. Choose another node"
+                "another replica has its own volume {name} on node {host}; choose another node"
             ));
         }
         if reported(target, name).is_some_and(|found| *found != LocalVolume::Empty) {
             return refuse(format!(
-                "node {host} already has a volume {name}. If you do not need that one, run `gantry --node {host} volume rm --force {name}`"
+                "node {host} already has a volume {name}; if it is not needed, run `gantry --node {host} \
+                 volume rm --force {name}`"
             ));
         }
     }
@@ -227,12 +235,12 @@ fn choose_target(state: &State, source: &Node, check: impl Fn(&Node) -> Result<(
     }
     refuse(first_refusal.map_or_else(
         || "no other node is active".to_owned(),
-        |refusal| format!("no other node can take it. For example, {refusal}"),
+        |refusal| format!("no other node is suitable; for example, {refusal}"),
     ))
 }
 
-/// Returns the changes that follow from a node's report. There are none unless the node is the target of that very
-/// move, and the move is in the phase that the report belongs to.
+/// Returns the changes for a node's move report. The report is ignored unless it comes from the move's target
+/// and matches the current phase.
 pub fn report(state: &State, node: &NodeId, report: &MoveReport) -> Vec<Change> {
     let is_meant = |item: &Move<'_>| {
         item.status.id == report.id && item.status.target == *node && item.metadata.deleted_at.is_none()
@@ -252,11 +260,7 @@ pub fn report(state: &State, node: &NodeId, report: &MoveReport) -> Vec<Change> 
         (MoveEvent::Synced, MovePhase::Syncing) => advance(MovePhase::Publishing),
         (MoveEvent::Failed(reason), phase) if phase < MovePhase::Starting => {
             let reason: String = reason.chars().filter(|c| !c.is_control()).take(MAX_REASON_LEN).collect();
-            abort(
-                state,
-                item.status,
-                &format!("the target, node {}, reports: {reason}", hostname(state, node)),
-            )
+            abort(state, item.status, &format!("target node {} reported: {reason}", hostname(state, node)))
         }
         _ => None,
     };
@@ -264,11 +268,11 @@ pub fn report(state: &State, node: &NodeId, report: &MoveReport) -> Vec<Change> 
     written.into_iter().map(|resource| Change::replace(resource.into())).collect()
 }
 
-/// Checks that the target can still run the services, which may have changed like the node.
+/// Rechecks that the target can run the services, since either may have changed.
 fn check_again(state: &State, item: Move<'_>) -> Result<()> {
     let status = item.status;
     let (Some(source), Some(target)) = (state.node(&status.source), state.node(&status.target)) else {
-        return refuse("one of the two nodes has left the cluster");
+        return refuse("the source or target node has left the cluster");
     };
     if status.phase == MovePhase::Syncing
         && let Some(task) = users(state, status).first()
@@ -281,7 +285,7 @@ fn check_again(state: &State, item: Move<'_>) -> Result<()> {
     Group::collect(&without, source, &status.records).check_target(&without, &status.records, target)
 }
 
-/// Returns the tasks on the source that use the volumes and have not ended.
+/// Returns the non-terminal tasks on the source that use the volumes.
 fn users(state: &State, status: &VolumeMoveStatus) -> Vec<Arc<Task>> {
     // A task whose service was removed has no records any more.
     let has_claim =
@@ -293,8 +297,8 @@ fn users(state: &State, status: &VolumeMoveStatus) -> Vec<Arc<Task>> {
     state.tasks_of_node(&status.source).filter(is_user).cloned().collect()
 }
 
-/// Advances all moves. This is part of the plan that places tasks, and precedes the placement. So no plan that has
-/// missed the phase `Stopping` can be applied after the one that ends it.
+/// Advances all moves. Running in the same plan as scheduling, and before it, ensures that a plan unaware of
+/// `Stopping` cannot be applied after that phase ends.
 pub(crate) fn reconcile(draft: &mut Draft<'_>) {
     let resources = draft.state.resources().clone();
     for item in resources.all::<VolumeMove>() {
@@ -311,7 +315,7 @@ pub(crate) fn reconcile(draft: &mut Draft<'_>) {
     }
 }
 
-/// A phase, and the message that goes with it.
+/// The next phase and its status message.
 type Next = (MovePhase, String);
 
 fn next_phase(draft: &mut Draft<'_>, item: Move<'_>) -> Option<Next> {
@@ -322,7 +326,7 @@ fn next_phase(draft: &mut Draft<'_>, item: Move<'_>) -> Option<Next> {
         MovePhase::Starting if has_unhealthy_task(&draft.state, status) => UNHEALTHY_TIMEOUT,
         _ => OUTAGE_TIMEOUT,
     };
-    // Each phase and each report of progress writes the resource.
+    // Every phase change and progress report refreshes `updated_at`.
     let is_late = draft.passed(item.metadata.updated_at, timeout);
     let state = &draft.state;
     match status.phase {
@@ -338,7 +342,7 @@ fn next_phase(draft: &mut Draft<'_>, item: Move<'_>) -> Option<Next> {
         _ if item.metadata.deleted_at.is_some() => "it was cancelled".to_owned(),
         Some(node) => format!("node {} is down", hostname(state, node)),
         None if is_late => {
-            format!("it made no progress for {} in the phase {}", duration::format(timeout), status.phase)
+            format!("it made no progress for {} in phase {}", duration::format(timeout), status.phase)
         }
         None if status.phase == MovePhase::Stopping => return stop_users(draft, status),
         None => return None,
@@ -354,7 +358,7 @@ fn has_unhealthy_task(state: &State, status: &VolumeMoveStatus) -> bool {
 
 fn stop_users(draft: &mut Draft<'_>, status: &VolumeMoveStatus) -> Option<Next> {
     let users = users(&draft.state, status);
-    // A job's work cannot be resumed, and it may need the services until it ends.
+    // Let running jobs finish first: their work cannot be resumed, and they may need the services.
     let state = &draft.state;
     if !users.iter().any(|task| is_job(task) && wanted(task)) {
         for task in users.iter().filter(|task| wanted(task)) {
@@ -382,7 +386,8 @@ fn is_published(state: &State, status: &VolumeMoveStatus) -> bool {
         && status.volumes.iter().all(|it| has_copy(state, &status.target, &it.name, &it.target_id))
 }
 
-/// Gives up a move whose tasks have not started on the target. Returns `None` if the target's copy may be the only one.
+/// Aborts a move whose tasks have not started on the target. Returns `None` if the target may hold the only
+/// copy.
 fn abort(state: &State, status: &VolumeMoveStatus, reason: &str) -> Option<Next> {
     let is_intact = answers(state, &status.source)
         && status.volumes.iter().all(|it| has_copy(state, &status.source, &it.name, &it.source_id));
@@ -408,7 +413,7 @@ fn after_start(state: &State, item: Move<'_>, is_late: bool) -> Option<Next> {
     let target = hostname(state, &status.target);
     let waiting: Vec<&Task> =
         services.flat_map(|service| latest_tasks(state, service)).filter(is_waiting).collect();
-    // While the move lasts, nobody can bind the volume or move it back.
+    // Fail early, because an active move blocks rebinding the volume or moving it back.
     let is_hopeless =
         |task: &&Task| task.restart_count >= MAX_RESTARTS || task.status.state.is_terminal() && !wanted(task);
     let hopeless = waiting.iter().copied().find(is_hopeless);
@@ -417,7 +422,7 @@ fn after_start(state: &State, item: Move<'_>, is_late: bool) -> Option<Next> {
         _ if !is_late && hopeless.is_none() => return None,
         None => format!("node {target} is down"),
         Some(task) => {
-            format!("service {0} does not start; see `gantry service ps --no-trunc {0}`", task.service_name)
+            format!("service {0} failed to start; see `gantry service ps --no-trunc {0}`", task.service_name)
         }
     };
     let source = hostname(state, &status.source);
@@ -435,7 +440,7 @@ fn after_cleanup(state: &State, status: &VolumeMoveStatus, is_late: bool) -> Opt
     }
     let (source, left) = (hostname(state, &status.source), left.join(" "));
     let message = format!(
-        "node {source} has not removed its old copy. Run `gantry --node {source} volume rm --force {left}`"
+        "node {source} has not removed its old copy; run `gantry --node {source} volume rm --force {left}`"
     );
     is_late.then_some((MovePhase::Succeeded, message))
 }
@@ -463,7 +468,7 @@ fn transition(state: &State, item: Move<'_>, (phase, message): Next) -> Vec<RawR
     old.records.iter().filter_map(record).chain([resource]).collect()
 }
 
-/// Returns a volume's record with another node and id.
+/// Returns a volume record rebound to a new node and data ID.
 fn rebound(state: &State, name: &str, node: &NodeId, id: &str) -> Option<RawResource> {
     let record = state.resources().get::<Volume>(name)?;
     let mut volume = record.spec.clone();

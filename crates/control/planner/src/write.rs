@@ -1,5 +1,5 @@
-//! The write of a service: its checks, and the service that results. Clients, deployments and dry runs share it, so a
-//! dry run refuses what the real write would.
+//! The validation and write path for services. Client requests, deployments and dry runs share it, so a dry
+//! run fails whenever the real write would.
 
 use crate::error::ValidationError;
 use crate::state::State;
@@ -8,10 +8,10 @@ use gantry_model::id::ServiceId;
 use gantry_model::service::{Service, ServiceSpec, Version};
 use jiff::Timestamp;
 
-/// The service that gets a spec.
+/// The service that a spec is written to.
 #[derive(Debug)]
 pub enum Target<'s> {
-    /// A new service with this id.
+    /// A new service with this ID.
     New(ServiceId),
     /// An existing service, and the version that the writer has read.
     Existing(&'s Service, Version),

@@ -1,5 +1,4 @@
-//! The endpoint of a service: one virtual address in each of its networks, and a number for each port that
-//! was published without one.
+//! Service endpoint allocation: virtual IPs on each network, and dynamic published ports.
 
 use super::{is_of_node, network_of, targets};
 use crate::draft::Draft;
@@ -14,14 +13,13 @@ use gantry_model::service::{Endpoint, EndpointMode, PortConfig, PublishMode, Ser
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-/// The numbers for ports that were published without one; the same range as Docker's.
+/// Range for dynamically assigned published ports. Matches Docker.
 const DYNAMIC_PORTS: RangeInclusive<u16> = 30000..=32767;
 
-/// Brings the endpoint of a service up to date with its specification. `Err` says what the service has to
-/// wait for.
+/// Reconciles a service's endpoint with its spec. The error explains what blocks allocation.
 pub fn allocate_endpoint(draft: &mut Draft<'_>, service: &Service) -> Result<(), Unallocated> {
     if job::is_transient(&service.spec) {
-        // Nobody calls it, and a network has fewer addresses than it may have jobs.
+        // Jobs receive no traffic, and there can be more jobs than addresses on a network.
         if service.endpoint != Endpoint::default() {
             draft.put_service(Service { endpoint: Endpoint::default(), ..service.clone() });
         }
@@ -46,7 +44,7 @@ pub fn allocate_endpoint(draft: &mut Draft<'_>, service: &Service) -> Result<(),
     Ok(())
 }
 
-/// The virtual addresses of a service in one network, one of each family that the network has.
+/// Returns a service's virtual IPs on a network, one per address family.
 fn virtual_ips_in(
     state: &State,
     service: &Service,
@@ -75,7 +73,7 @@ pub struct Pool {
     last: IpAddr,
 }
 
-/// The ranges from which the addresses of a network are assigned.
+/// Returns a network's address pools.
 pub fn pools_of(network: &ClusterNetwork) -> Vec<Pool> {
     let pool = |(subnet, config): (Subnet, &IpamConfig)| {
         let (mut first, mut last) = hosts(subnet);
@@ -87,7 +85,7 @@ pub fn pools_of(network: &ClusterNetwork) -> Vec<Pool> {
     network.network.spec.subnets().map(pool).collect()
 }
 
-/// The next free address of a range, as an address in its subnet.
+/// Returns the pool's next free address, with the subnet's prefix length.
 pub fn free_address(state: &State, network: &ClusterNetwork, pool: &Pool) -> Result<Subnet, Unallocated> {
     let free = match state.addresses_of(&network.network.id) {
         Some(used) => used.next_free(pool.first, pool.last),
@@ -117,7 +115,7 @@ fn numbered_ports(
     Ok(ports)
 }
 
-/// The number that the port got earlier. A port keeps its number for as long as it is published.
+/// Returns the previously assigned port number, which stays stable while the port is published.
 fn known_number(service: &Service, port: &PortConfig, taken: &[PortConfig]) -> Option<u16> {
     let same = |old: &&PortConfig| {
         old.target_port == port.target_port

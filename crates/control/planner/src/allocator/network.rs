@@ -1,4 +1,5 @@
-//! Networks get a VXLAN identifier and, unless the user chose one, a subnet from the cluster's pools.
+//! Network allocation: a VXLAN network identifier (VNI) and, unless the user chose one, a subnet from the
+//! cluster's pools.
 
 use crate::draft::Draft;
 use crate::object::ClusterNetwork;
@@ -11,23 +12,23 @@ use gantry_model::subnet::unique_local;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-/// The first identifier for networks. The one before it belongs to the mesh
-/// ([`crate::assignment::MESH_VNI`]). Numbers below 4096 could be mistaken for VLANs.
+/// Lowest VNI for networks. The preceding one is [`crate::assignment::MESH_VNI`], and values below 4096 could
+/// be mistaken for VLAN IDs.
 const FIRST_VNI: u32 = 4097;
-/// The field of a VXLAN header has 24 bits (RFC 7348).
+/// Highest VNI that fits the 24-bit VXLAN header field (RFC 7348).
 const LAST_VNI: u32 = (1 << 24) - 1;
-/// The pool of subnets if the cluster was created without one; the same as Docker's.
+/// Default address pool for subnets. Matches Docker.
 const DEFAULT_POOL: &str = "10.0.0.0/8";
-/// Prefix lengths of the networks that machines are assumed to be in, for IPv4 and IPv6.
+/// Assumed prefix lengths of the hosts' own networks, for IPv4 and IPv6.
 const HOST_NETWORK_PREFIX_LENS: [u8; 2] = [16, 64];
-/// Length of a subnet's prefix if the cluster's specification names none.
+/// IPv4 subnet prefix length, unless the cluster spec sets one.
 const DEFAULT_PREFIX_LEN: u8 = 24;
-/// The same for IPv6 (RFC 4291, 2.5.4).
+/// IPv6 subnet prefix length (RFC 4291, section 2.5.4).
 const DEFAULT_PREFIX_LEN_V6: u8 = 64;
-/// Docker's option that requests an identifier, and in which clients find it.
+/// Docker's driver option for requesting a VNI and reporting the assigned one.
 const VNI_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
-/// Gives each network its missing identifier and subnets.
+/// Assigns a VNI and subnets to each network that lacks them.
 pub fn allocate_networks(draft: &mut Draft<'_>) {
     let mut lacking: Vec<ClusterNetwork> = draft
         .state
@@ -88,9 +89,9 @@ fn give_subnets(state: &State, network: &mut ClusterNetwork) {
     }
 }
 
-/// The first free subnet of the pools that contains no node. If possible, it is not even near a node: with
-/// the usual pool 10.0.0.0/8, a new network would soon overlap the machines' own networks, and containers
-/// could no longer reach them.
+/// Returns the first free subnet that contains no node address, preferring one outside the nodes' assumed
+/// networks. Otherwise, subnets from the default pool 10.0.0.0/8 would soon overlap the host networks and
+/// make them unreachable from containers.
 fn free_subnet(state: &State, used: &[Subnet], family: IpFamily) -> Option<Subnet> {
     let (pools, prefix) = pools(state, family);
     let free = || {
@@ -106,7 +107,7 @@ fn free_subnet(state: &State, used: &[Subnet], family: IpFamily) -> Option<Subne
         .or_else(|| free().find(|subnet| !own.iter().any(|other| other.overlaps(*subnet))))
 }
 
-/// The pools for subnets of a family, and the length of their prefix.
+/// Returns the address pools and subnet prefix length for an address family.
 fn pools(state: &State, family: IpFamily) -> (Vec<Subnet>, u8) {
     let cluster = state.cluster().map(|record| &record.cluster);
     let asked = cluster.iter().flat_map(|cluster| &cluster.default_addr_pool);
@@ -129,14 +130,14 @@ fn some_or(asked: Vec<Subnet>, default: impl FnOnce() -> Vec<Subnet>) -> Vec<Sub
     if asked.is_empty() { default() } else { asked }
 }
 
-/// The networks around the nodes' addresses, with this prefix length for each family.
+/// Returns the subnets of the given prefix length that contain a node address.
 fn around_nodes(state: &State, prefix: impl Fn(IpFamily) -> u8) -> BTreeSet<Subnet> {
     node_addresses(state)
         .map(|(_, ip)| Subnet::new(ip, prefix(IpFamily::from_address(ip))).network())
         .collect()
 }
 
-/// The addresses at which nodes reach one another.
+/// Returns each node's control and data path addresses.
 pub fn node_addresses(state: &State) -> impl Iterator<Item = (&Node, IpAddr)> {
     state.nodes().iter().flat_map(|node| {
         let addresses =
@@ -145,12 +146,12 @@ pub fn node_addresses(state: &State) -> impl Iterator<Item = (&Node, IpAddr)> {
     })
 }
 
-/// The address in a text that may also contain a port.
+/// Parses an IP address, ignoring an optional port.
 pub fn host_of(text: &str) -> Option<IpAddr> {
     text.parse::<SocketAddr>().map(|address| address.ip()).ok().or_else(|| text.parse().ok())
 }
 
-/// The subnets of a network.
+/// Returns a network's subnets.
 pub fn subnets_of(network: &ClusterNetwork) -> impl Iterator<Item = Subnet> {
     network.network.spec.ipam.config.iter().filter_map(|config| Subnet::parse(&config.subnet).ok())
 }

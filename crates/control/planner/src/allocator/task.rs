@@ -1,4 +1,4 @@
-//! Tasks get an address in each of their networks.
+//! Allocates task addresses on each attached network.
 
 use super::endpoint::{Pool, free_address, pools_of};
 use super::{is_of_node, joined_by, needs_ingress_address, network_of};
@@ -13,19 +13,18 @@ use gantry_model::task::{NetworkAttachment, Task};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The networks that the tasks of one template join. They are looked up once for all of these tasks.
+/// The networks of a task template, resolved once for all tasks that share it.
 pub struct TaskNetworks(Vec<TaskNetwork>);
 
 enum TaskNetwork {
-    /// A network that each node has by itself. The node assigns the address.
+    /// A node-local network, on which the node assigns the address.
     OfNode { id: NetworkId, aliases: Vec<String> },
-    /// A network of the cluster.
+    /// A network with cluster-wide address allocation.
     OfCluster { network: Arc<ClusterNetwork>, pools: Vec<Pool>, asked: Vec<String>, aliases: Vec<String> },
 }
 
 impl TaskNetworks {
-    /// The networks that this task and all others with its template join. `Err` says what they have to wait
-    /// for.
+    /// Resolves the networks in a task's template. The error explains what blocks allocation.
     pub fn resolve(state: &State, service: Option<&Service>, task: &Task) -> Result<Self, Unallocated> {
         let mut places = joined_by(service, task)
             .iter()
@@ -41,7 +40,7 @@ impl TaskNetworks {
         Ok(Self(places))
     }
 
-    /// New addresses for one task. `Err` says what it has to wait for.
+    /// Picks addresses for one task. The error explains what blocks allocation.
     pub fn addresses(&self, state: &State) -> Result<Vec<NetworkAttachment>, Unallocated> {
         self.0.iter().map(|place| place.attachment(state)).collect()
     }

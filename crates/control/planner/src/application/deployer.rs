@@ -1,4 +1,4 @@
-//! The decisions of the deployment controller.
+//! Decision logic of the deployment controller.
 
 use super::rollout::Rollout;
 use super::service_state::ServiceState;
@@ -21,35 +21,38 @@ use gantry_resources::application::{
 use jiff::{SignedDuration, Timestamp};
 use std::collections::BTreeMap;
 
-/// A service fails if it has a task without a node for this long.
+/// Time after which an unschedulable task fails its service.
 const UNSCHEDULABLE_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
-/// All services must be settled for this long, because a program that cannot work usually exits at once.
+/// Time for which all services must stay settled. It is short because a broken process usually exits
+/// immediately.
 const STABLE_PERIOD: SignedDuration = SignedDuration::from_millis(150);
-/// The same after a program has failed and was restarted.
+/// Stability period used after a container has failed and restarted.
 const RESTARTED_STABLE_PERIOD: SignedDuration = SignedDuration::from_secs(5);
-/// How long a service with Compose's lifecycle may be unhealthy or keep restarting, unless the deployment has a deadline.
+/// How long a service with Compose's lifecycle may be unhealthy or keep restarting, unless the deployment has
+/// a deadline.
 const RECOVERY_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
-/// How long moving ports may take to become free. After that, the write that needs one says who has it.
+/// Maximum wait for ports moving between services to be released. After that, the write fails with an error
+/// that names the current holder.
 const PORT_RELEASE_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
-/// How many services one batch writes. Clients' writes wait meanwhile.
+/// Maximum number of services written per batch. Client writes are blocked during a batch.
 const MAX_WRITES: usize = 100;
 
-/// Advances running deployments. It remembers only timers, which a new leader starts again.
+/// State machine for running deployments. Its only in-memory state is timers, which restart on a new leader.
 #[derive(Debug, Default)]
 pub struct Deployer {
-    /// By application and generation.
+    /// Timers by application ID and generation.
     timers: BTreeMap<(ResourceId, u64), Timers>,
 }
 
 #[derive(Debug, Default)]
 struct Timers {
-    /// Since when it waits for ports to become free.
+    /// Time at which the wait for ports to be released began.
     ports_held: Option<Timestamp>,
-    /// Since when services have a task without a node.
+    /// Time at which each service first had an unschedulable task.
     unschedulable: BTreeMap<String, Timestamp>,
-    /// Since when services are unhealthy or keep restarting.
+    /// Time at which each service became unhealthy or began restarting.
     failing: BTreeMap<String, Timestamp>,
-    /// Since when all services are settled.
+    /// Time at which all services became settled.
     settled: Option<Timestamp>,
 }
 
@@ -80,14 +83,14 @@ impl Deployer {
         plan
     }
 
-    /// Whether no deployment was running at the last plan.
+    /// Returns whether the last planning pass found no running deployment.
     pub fn is_idle(&self) -> bool {
         self.timers.is_empty()
     }
 }
 
-/// One step of one deployment. The writes and the new status are one batch, so no write is lost or repeated when the
-/// leader changes.
+/// One step of one deployment. The writes and the new status are one batch, so no write is lost or repeated
+/// when the leader changes.
 struct Step<'a> {
     /// The state with the changes so far, so that each write is checked against those before it.
     state: State,
@@ -99,19 +102,20 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// Fails with a service whose write was refused.
+    /// Advances the deployment. The error identifies the service whose write was rejected.
     fn advance(&mut self, timers: &mut Timers) -> Result<(), Failure> {
         let spec = self.application.spec;
         if let Some(user) = spec.submitter.as_deref().filter(|user| !is_active(&self.state, user)) {
             self.status.state = DeploymentState::Cancelled;
-            self.status.error = format!("cancelled because the user {user} was removed or disabled");
+            self.status.error = format!("cancelled because user {user} was removed or disabled");
             return Ok(());
         }
         if self.status.stage == Stage::ReleasePorts {
             self.set_ports(&spec.port_moves.release)?;
             self.status.stage = Stage::AcquirePorts;
         }
-        // Each stage that writes is a batch of its own. A second write of a service would expect the wrong version.
+        // Each stage writes in a separate batch, because a second write to a service would expect a stale
+        // version.
         if self.status.stage == Stage::AcquirePorts && self.plan.changes.is_empty() {
             if ports::are_held(&self.state, &spec.port_moves)
                 && !self.has_passed(*timers.ports_held.get_or_insert(self.now) + PORT_RELEASE_TIMEOUT)
@@ -149,7 +153,9 @@ impl Step<'_> {
                 .get_mut(key.as_str())
                 .filter(|_| self.has_passed(*since + UNSCHEDULABLE_TIMEOUT))
             {
-                service.verdict.get_or_insert("no node can run it now. It starts when one can");
+                service
+                    .verdict
+                    .get_or_insert("no node can currently run it; it will start when one becomes available");
             }
         }
         self.time_out_failing(&mut rollout, timers);
@@ -173,7 +179,7 @@ impl Step<'_> {
         if !unfinished.is_empty() {
             timers.settled = None;
             if due.is_empty() && spec.deadline.is_some_and(|deadline| self.has_passed(deadline)) {
-                self.status.error = format!("not everything runs in time: {}", unfinished.join(", "));
+                self.status.error = format!("timed out waiting for {}", unfinished.join(", "));
                 self.end(&rollout, DeploymentState::Failed);
             }
         } else if !rollout.failures().is_empty() {
@@ -187,10 +193,10 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Gives up on the services that have not recovered in time. Their containers are left as they are.
+    /// Fails the services that did not recover in time, leaving their containers untouched.
     fn time_out_failing(&mut self, rollout: &mut Rollout<'_>, timers: &mut Timers) {
         for (key, service) in &mut rollout.services {
-            // A crash loop looks fine at times, so the timer runs through those.
+            // A crash-looping service looks healthy between crashes, which must not reset the timer.
             let verdict = service.timeout_verdict();
             if !self.status.applied.contains(*key) || (verdict.is_none() && !service.has_restarted()) {
                 timers.failing.remove(*key);
@@ -219,7 +225,7 @@ impl Step<'_> {
         }
     }
 
-    /// Creates or updates a service, unless it is as wanted.
+    /// Creates or updates a service unless it is already up to date.
     fn apply_service(&mut self, key: &str, wanted: &Component, force: bool) -> Result<(), ValidationError> {
         let old = self.state.service_named(&wanted.spec.name).cloned();
         let mut spec = wanted.spec.clone();
@@ -237,7 +243,8 @@ impl Step<'_> {
                     }
                     return Ok(());
                 }
-                // The counter is not in the Compose files, and another value replaces all tasks.
+                // Carry the counter over: Compose files do not contain it, and changing it replaces all
+                // tasks.
                 spec.task_template.force_update =
                     old.spec.task_template.force_update.wrapping_add(force.into());
                 self.update(&old, spec)?;
@@ -250,7 +257,7 @@ impl Step<'_> {
             (_, old) => {
                 let action = if old.is_some() { "created" } else { "removed" };
                 return Err(ValidationError::Precondition(format!(
-                    "somebody else has {action} service {} meanwhile: deploy again",
+                    "another client {action} service {} during the deployment; deploy again",
                     spec.name
                 )));
             }
@@ -294,7 +301,7 @@ impl Step<'_> {
     fn remove(&mut self, services: &[ServiceId]) {
         for id in services {
             if self.state.service(id).is_some() {
-                // The store refuses no removal without a precondition.
+                // An unconditional delete cannot be rejected.
                 drop(self.push(Change::delete(ObjectRef::Service(id.clone()))));
             }
         }
@@ -306,7 +313,8 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Adds changes that the store has no reason to refuse. If it does, the controller reports the error.
+    /// Adds changes that are expected to be valid. If the store rejects them, the controller reports the
+    /// error.
     fn extend(&mut self, changes: Vec<Change>) {
         if let Ok(next) = self.state.preview(self.now, &changes) {
             self.state = next;
@@ -314,7 +322,7 @@ impl Step<'_> {
         self.plan.changes.extend(changes);
     }
 
-    /// Whether a time has come. If not, the plan wakes then.
+    /// Returns whether `time` has passed, and schedules a wakeup for it if not.
     fn has_passed(&mut self, time: Timestamp) -> bool {
         if self.now < time {
             self.plan.wake_at = Some(self.plan.wake_at.map_or(time, |other| other.min(time)));
@@ -336,7 +344,7 @@ impl Step<'_> {
         if self.status.state == DeploymentState::Running {
             return;
         }
-        // A client that sees the end of the deployment must see that of its release.
+        // Finish the release in the same batch, so that clients see both complete together.
         self.extend(releases::finish(&self.state));
         // This comes last, so that the secrets of a release that has just expired are removed with it.
         if self.status.state == DeploymentState::Succeeded && !self.status.changed.is_empty() {
@@ -346,7 +354,8 @@ impl Step<'_> {
     }
 }
 
-/// Returns the stored spec with the wanted number of replicas, and with [`STOPPED_CONSTRAINT`] if `wanted` has it.
+/// Returns the stored spec with the wanted number of replicas, and with [`STOPPED_CONSTRAINT`] if `wanted`
+/// has it.
 fn scaled(stored: &ServiceSpec, wanted: &ServiceSpec) -> ServiceSpec {
     let mut spec = ServiceSpec { mode: wanted.mode, ..stored.clone() };
     let constraints = &mut spec.task_template.placement.constraints;

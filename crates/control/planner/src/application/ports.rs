@@ -6,12 +6,12 @@ use gantry_model::service::{EndpointMode, PortConfig, PublishMode, Service, Serv
 use gantry_model::task::TaskState;
 use gantry_resources::application::{LABEL_HASH, PortMoves};
 
-/// Returns the moves. `changes` has each existing service with its next spec, which for a removed one has no ports.
-/// `wanted` has the ports of all services after the deployment.
+/// Computes the port moves. `changes` pairs each existing service with its next spec, which has no ports if
+/// the service is being removed. `wanted` lists all ports published after the deployment.
 pub fn moves(changes: &[(&Service, &ServiceSpec)], wanted: &[&PortConfig]) -> PortMoves {
     let mut moves = PortMoves::default();
     let leaves = |port: &PortConfig, next: &ServiceSpec| {
-        // The routing mesh gets a port only when no container has it, even one of the same service.
+        // The routing mesh cannot bind a port while any container holds it, even one of the same service.
         let stays = |own: &PortConfig| conflict(own, port) && (is_host_port(own) || !is_host_port(port));
         !next.ports().iter().any(stays) && wanted.iter().any(|other| conflict(other, port))
     };
@@ -29,7 +29,7 @@ pub fn moves(changes: &[(&Service, &ServiceSpec)], wanted: &[&PortConfig]) -> Po
             old.iter().chain(new).any(|port| moves.ports.iter().any(|moved| conflict(moved, port)));
         let is_alike = service.spec.mode.as_str() == next.mode.as_str()
             && endpoint_mode(&service.spec) == endpoint_mode(next);
-        // A host port needs new containers, so it waits for its service's turn.
+        // Changing a host port requires new containers, so it is deferred to the service's own update.
         if is_involved
             && is_alike
             && !old.is_empty()
@@ -42,16 +42,16 @@ pub fn moves(changes: &[(&Service, &ServiceSpec)], wanted: &[&PortConfig]) -> Po
     moves
 }
 
-/// Returns a spec with other ports.
+/// Returns a copy of `spec` that publishes `ports`.
 pub fn with_ports(spec: &ServiceSpec, ports: &[PortConfig]) -> ServiceSpec {
     let mut spec = spec.clone();
     spec.endpoint_spec.get_or_insert_default().ports = ports.to_vec();
-    // It no longer matches any Compose file, so every later deployment must update it.
+    // Clear the hash: the spec no longer matches any Compose file, so the next deployment must update it.
     spec.labels.insert(LABEL_HASH.to_owned(), String::new());
     spec
 }
 
-/// Whether a service or one of its containers still has a port that it has given up.
+/// Returns whether a service or one of its containers still holds a released port.
 pub(super) fn are_held(state: &State, moves: &PortMoves) -> bool {
     let has_one =
         |ports: &[PortConfig]| ports.iter().any(|port| moves.ports.iter().any(|moved| conflict(moved, port)));
@@ -65,7 +65,8 @@ pub(super) fn are_held(state: &State, moves: &PortMoves) -> bool {
     moves.release.keys().any(holds)
 }
 
-/// Whether two ports cannot both be published. A range conflicts with none, because another port of it would do.
+/// Returns whether two ports cannot both be published. A range does not conflict with a port inside it, since
+/// another port in the range can be used.
 fn conflict(one: &PortConfig, other: &PortConfig) -> bool {
     (one.protocol, one.published_port, one.last_port)
         == (other.protocol, other.published_port, other.last_port)

@@ -1,7 +1,8 @@
-//! The networks, secrets and configs that a service spec refers to.
+//! Resolves the networks, secrets and configs that a service spec refers to.
 //!
-//! Admission decides about the object that has a name at that moment. Later, the name may belong to another team's
-//! object. So a deployment stores ids, and the names in a release are checked again.
+//! Admission authorizes the object that holds a name at the time of the request, but the name may later pass
+//! to another team's object. Deployments therefore store IDs, and the names in a release are rechecked on
+//! rollback.
 
 use super::{ownership, releases};
 use crate::allocator::is_of_node;
@@ -12,7 +13,7 @@ use gantry_model::service::{NetworkAttachmentConfig, ServiceSpec};
 use gantry_model::time::Time;
 use gantry_rbac::Labels;
 
-/// Replaces names with the ids of the objects that they mean now. Validation reports those that mean nothing.
+/// Replaces names with the IDs they currently resolve to. Unresolved names are left for validation to report.
 pub fn pin(state: &State, spec: &mut ServiceSpec) {
     for network in spec.task_template.networks.iter_mut().chain(spec.networks.iter_mut().flatten()) {
         network.target = network_id(state, &network.target);
@@ -30,17 +31,18 @@ pub fn pin(state: &State, spec: &mut ServiceSpec) {
     }
 }
 
-/// Checks that each network exists under exactly its name or id. Like Docker, validation also accepts a prefix of an id.
+/// Checks that each network is referenced by its exact name or ID. This is stricter than validation, which
+/// accepts ID prefixes as Docker does.
 ///
 /// # Errors
 ///
-/// Names the first network that does not exist.
+/// Fails with the first network that does not exist.
 pub fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), ValidationError> {
     cluster_networks(spec).try_for_each(|target| find::exact_network(state, target).map(drop))
 }
 
-/// Checks that the networks that [`pin`] has resolved still exist. Validation would also accept a network that has the
-/// id as its name.
+/// Checks that the networks resolved by [`pin`] still exist. Validation alone would accept a different
+/// network named after the ID.
 pub(super) fn check_pinned(state: &State, spec: &ServiceSpec) -> Result<(), ValidationError> {
     match cluster_networks(spec).find(|id| !state.networks().contains(id)) {
         Some(id) => Err(ValidationError::Spec(format!("network not found: {id}"))),
@@ -48,15 +50,17 @@ pub(super) fn check_pinned(state: &State, spec: &ServiceSpec) -> Result<(), Vali
     }
 }
 
-/// Checks that the specs of a release refer only to what its author could use, whoever rolls back to it.
+/// Checks that a release refers only to objects that its author could use, regardless of who requests the
+/// rollback.
 ///
-/// Names are unique and never change. So an object with the exact name that is older than the release is the one that
-/// was admitted. A newer one must have every label of the service that a grant selects. The submitter's own permissions
-/// do not replace this check, because they may cover several teams.
+/// Names are unique and immutable, so an object that has the exact name and predates the release is the one
+/// that was admitted. A newer object must carry all of the service's ownership labels. The submitter's
+/// permissions cannot replace this check, because they may span several teams.
 ///
 /// # Errors
 ///
-/// Names the first object that was removed, or replaced by one of another owner.
+/// Fails if the release does not exist, or if a referenced object was removed or replaced by one with a
+/// different owner.
 pub fn check_rollback<'s>(
     state: &State,
     application: &str,
@@ -80,10 +84,12 @@ pub fn check_rollback<'s>(
                     continue;
                 }
                 Some(found) if ownership::owns(&owner, found.labels) => continue,
-                Some(_) => "was removed, and one of another owner has its name now",
+                Some(_) => "was replaced by one with a different owner",
             };
             return Err(ValidationError::Precondition(format!(
-                "roll back {application} to release {number}: its {kind} {name} {problem}. Run `gantry up` with the Compose files of that release instead, or create the {kind} again if it is external"
+                "cannot roll back {application} to release {number}: its {kind} {name} {problem}; run \
+                 `gantry up` with that release's Compose files instead, or recreate the {kind} if it is \
+                 external"
             )));
         }
     }
@@ -127,7 +133,7 @@ fn attachments(spec: &ServiceSpec) -> impl Iterator<Item = &NetworkAttachmentCon
     spec.task_template.networks.iter().chain(spec.networks.iter().flatten())
 }
 
-/// A network of the node, or one that does not exist, keeps its name.
+/// Resolves a network name to its ID. Node-local and unknown networks are returned unchanged.
 pub(super) fn network_id(state: &State, target: &str) -> String {
     let found = find::exact_network(state, target).ok().filter(|_| !is_of_node(target));
     found.map_or_else(|| target.to_owned(), |found| found.network.id.to_string())

@@ -1,4 +1,4 @@
-//! Records releases, and removes what no release needs any more.
+//! Records releases and removes data that no release needs.
 
 use super::Submission;
 use crate::change::Change;
@@ -14,7 +14,8 @@ use gantry_resources::application::{
 use gantry_resources::release::{Release, ReleaseStatus};
 use gantry_resources::{RawResource, Resource, ResourceKey};
 
-/// How many releases are kept. Unsuccessful ones are counted separately, so that they never displace a good one.
+/// Number of releases to keep. Unsuccessful releases are counted separately so that they never displace a
+/// successful one.
 const MAX_RELEASES: usize = 10;
 
 /// Returns the releases of an application, oldest first.
@@ -37,7 +38,7 @@ fn removal(release: &Typed<'_, Release>) -> Change {
     Change::delete(ObjectRef::Resource(release.raw.key()))
 }
 
-/// Adds the changes that record a release, unless it equals the latest one and that has succeeded. Returns its number.
+/// Records a release and returns its number. Reuses the latest release if it is identical and succeeded.
 pub(super) fn record(
     state: &State,
     submission: &Submission,
@@ -55,7 +56,7 @@ pub(super) fn record(
 
     let mut number = all.last().map_or(1, |last| last.spec.number.wrapping_add(1));
     let key = |number| ResourceKey::new(Release::KIND, &format!("{name}.release-{number}"));
-    // A release that no longer parses still has its name.
+    // A release that no longer parses still occupies its name.
     while state.resources().raw(&key(number)).is_some() {
         number = number.wrapping_add(1);
     }
@@ -74,8 +75,8 @@ fn has_same_services(stored: &Release, new: &Release) -> bool {
     stored.services.len() == new.services.len() && new.services.iter().all(has)
 }
 
-/// Returns the changes that give each release the result of its deployment, if that has ended. A release that
-/// has succeeded displaces the oldest successful one.
+/// Returns the changes that copy each finished deployment's result to its release and prune successful
+/// releases beyond the limit.
 pub(super) fn finish(state: &State) -> Vec<Change> {
     let unfinished =
         state.resources().all::<Release>().filter(|release| release.status.state == DeploymentState::Running);
@@ -90,7 +91,7 @@ pub(super) fn finish(state: &State) -> Vec<Change> {
             Some(deployment) => ReleaseStatus { state: deployment.state, reason: deployment.reason() },
             None => ReleaseStatus {
                 state: DeploymentState::Cancelled,
-                reason: "its deployment is gone".to_owned(),
+                reason: "its deployment no longer exists".to_owned(),
             },
         };
         if status.state == DeploymentState::Running {
@@ -107,10 +108,11 @@ pub(super) fn finish(state: &State) -> Vec<Change> {
     unfinished.flat_map(finish).collect()
 }
 
-/// Returns the changes that remove the removable secrets and configs that no service, rollback or release needs.
+/// Returns the changes that remove the removable secrets and configs that no service, rollback or release
+/// needs.
 pub(super) fn remove_unused_data(state: &State, name: &str, application: &Application) -> Vec<Change> {
     let secrets = application.removable_secrets.iter().filter_map(|id| state.secret(id));
-    // Any route may use a certificate, and the planner cannot read its host names.
+    // Keep certificates: any route may use one, and the planner cannot read their hostnames.
     let secrets = secrets.filter(|secret| {
         !secret.spec.labels.contains_key(CERTIFICATE_LABEL) && usage::secret(state, secret).next().is_none()
     });

@@ -12,14 +12,14 @@ use gantry_resources::application::{
 use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// After this time, the progress of a service also says what takes so long.
+/// Time after which progress messages include the cause of the delay.
 const SLOW_THRESHOLD: SignedDuration = SignedDuration::from_secs(2);
 
 /// A deployment with the current states of its services.
 pub(super) struct Rollout<'s> {
     spec: &'s Application,
     status: &'s DeploymentStatus,
-    /// By key. A service that does not exist has no entry.
+    /// Service states by key. Services that do not exist have no entry.
     pub services: BTreeMap<&'s str, ServiceState>,
 }
 
@@ -36,12 +36,13 @@ pub fn with_progress(
     status
 }
 
-/// Returns why a service that looks settled does not prove the deployed version, after a write by another client.
+/// Detects a concurrent write by another client that makes a service look settled without running the
+/// deployed version. Returns the failure reason.
 fn interference(stored: &ServiceSpec, wanted: &Component, is_changed: bool) -> Option<&'static str> {
     // An autoscaled service with 0 replicas is not stopped, but its update can complete without a task.
     let is_zero = |spec: &ServiceSpec| spec.mode == ServiceMode::Replicated { replicas: 0 };
     if (stored.is_stopped() && !wanted.spec.is_stopped()) || (is_zero(stored) && !is_zero(&wanted.spec)) {
-        return Some("somebody else stopped it or scaled it to zero during the deployment");
+        return Some("another client stopped it or scaled it to zero during the deployment");
     }
     // A write during or after a rollback clears the update status, so only the hash shows the rollback.
     let was_written = is_changed && !matches!(wanted.write, Write::Scale(_));
@@ -74,14 +75,14 @@ impl<'s> Rollout<'s> {
             .map(|(other, on)| (other.as_str(), *on))
     }
 
-    /// The state of a service counts only once it was applied. Before that, it is the state of the old version.
+    /// Returns a service's state once it has been applied. Before that, the state describes the old version.
     fn applied(&self, key: &str) -> Option<&ServiceState> {
         self.services.get(key).filter(|_| self.status.applied.contains(key))
     }
 
     fn is_met(&self, key: &str, dependency: Dependency) -> bool {
         self.applied(key).is_some_and(|service| match dependency.condition {
-            // A service that restarts with its dependency waits until that one's update is over.
+            // A service that restarts with its dependency must wait for the dependency's update to finish.
             Condition::Started if !dependency.restart => {
                 service.started + service.completed >= service.wanted
             }
@@ -99,7 +100,7 @@ impl<'s> Rollout<'s> {
         self.waiting().filter(|key| self.dependencies(key).all(is_ready)).collect()
     }
 
-    /// Whether a service restarts because a dependency has changed.
+    /// Returns whether a service must restart because a dependency changed.
     pub fn follows_change(&self, key: &str) -> bool {
         self.dependencies(key).any(|(other, on)| {
             self.status.changed.contains(other)
@@ -107,20 +108,20 @@ impl<'s> Rollout<'s> {
         })
     }
 
-    /// Returns the services that are neither settled nor lost.
+    /// Returns the services that have not settled, failed, or been blocked by a failure.
     pub fn unfinished(&self) -> Vec<&'s str> {
         let (lost, all) = (self.lost(), self.spec.services.keys().map(String::as_str));
         all.filter(|key| !lost.contains(key) && !self.applied(key).is_some_and(ServiceState::is_settled))
             .collect()
     }
 
-    /// Returns the services that have failed for good.
+    /// Returns the services that have failed permanently.
     pub fn failures(&self) -> Vec<Failure> {
         let failure = |key: &String| {
             let Some(service) = self.services.get(key.as_str()) else {
                 return Some(Failure {
                     service: key.clone(),
-                    reason: "somebody has removed it".to_owned(),
+                    reason: "it was removed during the deployment".to_owned(),
                     ..Failure::default()
                 });
             };
@@ -129,8 +130,7 @@ impl<'s> Rollout<'s> {
                 self.dependencies(other).any(|(it, on)| it == key && on.condition == Condition::Healthy)
             };
             let dependent = has_exited.then(|| self.waiting().find(needs_it)).flatten();
-            let exited =
-                dependent.map(|other| format!("it has ended, and {other} waits until it is healthy"));
+            let exited = dependent.map(|other| format!("it exited, but {other} requires it to be healthy"));
             let rolled_back = service.verdict.is_some() && service.running > 0;
             Some(Failure {
                 service: key.clone(),
@@ -172,7 +172,7 @@ impl<'s> Rollout<'s> {
             let progress = match self.applied(key) {
                 Some(service) => Progress { message: service.describe(is_slow), done: service.is_settled() },
                 None if unmet.is_empty() => return None,
-                None => Progress { message: format!("waits for {}", unmet.join(", ")), done: false },
+                None => Progress { message: format!("waiting for {}", unmet.join(", ")), done: false },
             };
             Some((key.clone(), progress))
         };

@@ -1,4 +1,4 @@
-//! The state of one service as a deployment sees it: how many of its tasks run, have completed, or cannot run.
+//! Summarizes a service's running, completed and failed tasks for a deployment.
 
 use crate::state::State;
 use crate::status::is_up_to_date;
@@ -12,54 +12,54 @@ use gantry_model::task::{Task, TaskState};
 use gantry_resources::application::is_unchanged;
 use std::collections::BTreeMap;
 
-/// A service has failed after this many of its tasks have.
+/// Number of task failures after which a service counts as failed.
 const MAX_TASK_FAILURES: usize = 3;
 
-/// The state of a service with its current spec. The counts are of slots.
+/// The state of a service under its current spec. Counts refer to slots unless noted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceState {
-    /// What its tasks being absent means.
+    /// The reason that the service is expected to have no tasks, if any.
     idle: Option<Idle>,
     pub wanted: usize,
-    /// Started, but perhaps not healthy yet.
+    /// Slots whose task has started but may not be healthy yet.
     pub started: usize,
-    /// Started and healthy.
+    /// Slots whose task is running and healthy.
     pub running: usize,
     pub completed: usize,
-    /// Waiting for their image or their container.
+    /// Slots whose task is pulling its image or creating its container.
     preparing: usize,
-    /// Tasks that still run, but are to stop.
+    /// Running tasks that have been asked to stop.
     stopping: usize,
     /// Tasks that have failed so far.
     failures: usize,
-    /// Those of them whose failure will not go away by waiting. With Compose's lifecycle, a program that exits may
-    /// just be waiting for a dependency.
+    /// Failures that waiting will not resolve. Under the Compose lifecycle, process exits are excluded
+    /// because a dependency may not be ready yet.
     hard_failures: usize,
-    /// Slots whose task is a restart.
+    /// Slots whose task has been restarted.
     restarted: usize,
-    /// Those of them that wait for the restart delay.
+    /// Restarted slots that are waiting out the restart delay.
     restarting: usize,
     lost: usize,
     paused: usize,
     unhealthy: usize,
     stopped_by_user: usize,
     is_compose: bool,
-    /// Whether its last write left the spec as it was, and only replaced the tasks.
+    /// Whether the last write replaced the tasks without changing the spec.
     pub has_same_spec: bool,
-    /// Whether a task is missing for which there is no node.
+    /// Whether a required task has no suitable node.
     pub is_unschedulable: bool,
     /// Whether a task has failed and will not be restarted.
     has_final_failure: bool,
-    /// Whether its program has exited, and a deployment is to run it again.
+    /// Whether the process has exited and a deployment should run it again.
     has_exited: bool,
     update: Option<UpdateState>,
-    /// Why the deployment has given up on it.
+    /// The reason that the deployment gave up on the service, if it did.
     pub verdict: Option<&'static str>,
     /// The latest error of a task.
     error: String,
-    /// That task.
+    /// The task that reported `error`.
     pub task: TaskId,
-    /// What a started task still lacks, in a few words.
+    /// Short explanation of why a started task is not ready yet.
     readiness: String,
 }
 
@@ -70,14 +70,15 @@ enum Idle {
 }
 
 impl ServiceState {
-    /// Reads a service and its tasks. The result of its last update counts only if `is_changed` by this deployment.
+    /// Summarizes a service and its tasks. The result of the last update counts only if this deployment
+    /// changed the service (`is_changed`).
     pub fn new(state: &State, service: &Service, is_changed: bool) -> Self {
         let spec = &service.spec;
         if is_transient(spec) && !spec.is_stopped() {
             return Self { idle: Some(Idle::ScheduledJob), ..Self::default() };
         }
         let by_node = matches!(spec.mode, ServiceMode::Global | ServiceMode::GlobalJob);
-        // Nobody waits for the task of a global service on a node that is down.
+        // Do not wait for a global service's tasks on nodes that are down.
         let is_down = |id: &NodeId| state.node(id).is_some_and(|node| node.status.state == NodeState::Down);
         let tasks = state.tasks_of_service(&service.id).map(AsRef::as_ref);
         let tasks: Vec<&Task> =
@@ -87,7 +88,7 @@ impl ServiceState {
         let slots = current_tasks(service, &since_start, by_node);
         let is_compose = service.lifecycle().is_compose();
         let current = || slots.iter().flatten().copied();
-        // The node of such a task is drained, or no longer meets the constraints.
+        // The task's node was drained or no longer meets the constraints.
         let has_left = |task: &Task| {
             by_node
                 && !task.is_stopped_by_user()
@@ -96,7 +97,7 @@ impl ServiceState {
         };
         let newest: Vec<&Task> =
             slots.iter().filter_map(|slot| slot.last().copied()).filter(|task| !has_left(task)).collect();
-        // No other task takes the place of such a one.
+        // A run-once task on a down node is never replaced.
         let is_lost = |task: &Task| {
             task.spec.lifecycle == Lifecycle::Once && has_started(task) && is_down(&task.node_id)
         };
@@ -173,7 +174,8 @@ impl ServiceState {
         if spec.is_stopped()
             && let Some(node) = unreachable.and_then(|task| state.node(&task.node_id))
         {
-            this.verdict = Some("its container may still run, and is stopped when its node is back");
+            this.verdict =
+                Some("its container may still be running and will be stopped when its node reconnects");
             this.error = format!("node {} is down", node.description.hostname);
         }
         let pending = count(&|task| task.status.state <= TaskState::Pending && !task.status.err.is_empty());
@@ -184,22 +186,23 @@ impl ServiceState {
         this
     }
 
-    /// Whether an update or a rollback is in progress.
+    /// Returns whether an update or rollback is in progress.
     pub fn is_updating(&self) -> bool {
         self.update.is_some_and(UpdateState::is_going_on)
     }
 
-    /// Whether all tasks run or have completed, and a stopped service has none left.
+    /// Returns whether all tasks are running or complete or, for a stopped service, have exited.
     pub fn is_settled(&self) -> bool {
         !self.is_updating()
             && (self.wanted > 0 || self.stopping == 0)
             && self.running + self.completed >= self.wanted
     }
 
-    /// Whether a deployment should start it again although its spec is unchanged. The cause may be gone by now.
+    /// Returns whether a deployment should restart the service despite an unchanged spec, since the cause of
+    /// the failure may be fixed.
     pub fn needs_restart(&self) -> bool {
-        // With Compose's lifecycle, an update that keeps failing may never end by itself. A container that has started
-        // is left alone, because it may be migrating its data.
+        // With Compose's lifecycle, an update that keeps failing may never end by itself. A container that
+        // has started is left alone, because it may be migrating its data.
         let is_failing = match self.is_compose {
             true => self.failures + self.restarting > 0 && self.started + self.completed < self.wanted,
             false => self.failures > 0 && !self.is_settled() && !self.is_updating(),
@@ -207,55 +210,55 @@ impl ServiceState {
         self.has_exited || self.stopped_by_user > 0 || is_failing
     }
 
-    /// Whether it has Compose's lifecycle and a container that does not run. Compose starts those at each `up`, also
-    /// with `--no-recreate`.
+    /// Returns whether the service uses the Compose lifecycle and has a container that is not running.
+    /// Compose starts such containers on every `up`, even with `--no-recreate`.
     pub fn needs_start(&self) -> bool {
         self.is_compose && self.needs_restart()
     }
 
-    /// Whether a task of it has failed and was restarted.
+    /// Returns whether the service uses the Compose lifecycle and a task has been restarted.
     pub fn has_restarted(&self) -> bool {
         self.is_compose && self.restarted > 0
     }
 
-    /// Returns the verdict for the case that it does not recover in time, if something is wrong that may still pass.
+    /// Returns the failure reason to report if a recoverable problem outlasts the deadline.
     pub fn timeout_verdict(&self) -> Option<&'static str> {
         if self.stopped_by_user > 0 {
             Some("it was stopped during the deployment")
         } else if self.paused > 0 {
-            Some("it is paused, and `gantry compose unpause` lets it continue")
+            Some("it is paused; run `gantry compose unpause` to resume it")
         } else if self.lost > 0 {
             Some("its node is down")
         } else if self.unhealthy > 0 {
-            Some("it did not become healthy in time, and keeps running")
+            Some("it did not become healthy in time and was left running")
         } else {
             (self.is_compose && self.restarting > 0)
-                .then_some("it did not stay up in time, and keeps restarting")
+                .then_some("it keeps restarting and did not stabilize in time")
         }
     }
 
-    /// Returns why there is nothing to wait for any more.
+    /// Returns the reason if the service has failed permanently.
     pub fn failure(&self) -> Option<String> {
         let keeps_failing = self.hard_failures >= MAX_TASK_FAILURES && self.running < self.wanted;
-        // An update decides by itself when it gives up.
+        // During an update, the update's own failure policy applies.
         let has_failed = !self.is_updating() && (self.has_final_failure || keeps_failing);
         match (self.verdict, self.error.as_str()) {
             (Some(verdict), "") => Some(verdict.to_owned()),
             (Some(verdict), error) => Some(format!("{verdict}: {error}")),
             (None, _) if !has_failed => None,
-            (None, "") => Some("it does not run".to_owned()),
+            (None, "") => Some("it is not running".to_owned()),
             (None, error) => Some(error.to_owned()),
         }
     }
 
-    /// Describes the state in a few words. With `is_slow`, it also says what takes so long.
+    /// Returns a short progress message. With `is_slow`, includes the cause of the delay.
     pub fn describe(&self, is_slow: bool) -> String {
         let Self { wanted, running, completed, .. } = *self;
         let error = if self.error.is_empty() { String::new() } else { format!(" ({})", self.error) };
         let state = match self.idle {
             Some(Idle::ScheduledJob) => "up to date (a job: see gantry job ls)".to_owned(),
             _ if self.update == Some(UpdateState::RollbackStarted) => {
-                format!("the new version failed, the old one comes back{error}")
+                format!("the new version failed, rolling back{error}")
             }
             _ if self.failure().is_some() => "failed".to_owned(),
             _ if self.is_updating() => format!("updating{error}"),
@@ -266,10 +269,10 @@ impl ServiceState {
             None if running >= wanted => format!("running, {running} containers"),
             None if self.is_settled() => "done".to_owned(),
             None if wanted == 1 => format!("starting{error}"),
-            None => format!("starting, {} of {wanted} run{error}", running + completed),
+            None => format!("starting, {} of {wanted} running{error}", running + completed),
         };
         if is_slow && self.preparing > 0 {
-            format!("{state}, {} get their image", self.preparing)
+            format!("{state}, {} waiting for the image", self.preparing)
         } else if is_slow && self.started > running && !self.readiness.is_empty() && !self.is_settled() {
             format!("{state}: {}", self.readiness)
         } else {
@@ -280,8 +283,9 @@ impl ServiceState {
 
 /// Returns the tasks of each slot that have the service's spec, oldest first.
 ///
-/// After a rollback, tasks of the earlier release have the same template again. One that has ended does not count if
-/// a task with another template followed it. Otherwise a migration would count as completed before it ran again.
+/// After a rollback, tasks of the earlier release have the same template again. One that has ended does not
+/// count if a task with another template followed it. Otherwise a migration would count as completed before
+/// it ran again.
 fn current_tasks<'t>(service: &Service, tasks: &[&'t Task], by_node: bool) -> Vec<Vec<&'t Task>> {
     let mut slots: BTreeMap<(u64, Option<&NodeId>), Vec<&Task>> = BTreeMap::new();
     for task in tasks {
@@ -320,7 +324,7 @@ fn readiness(service: &Service) -> String {
     match container.healthcheck {
         Some(_) => "its health check has not passed yet".to_owned(),
         None if ports.is_empty() => String::new(),
-        None => format!("nothing listens yet on port {}", ports.join(", ")),
+        None => format!("nothing is listening on port {} yet", ports.join(", ")),
     }
 }
 
@@ -330,11 +334,11 @@ fn verdict(service: &Service, update: UpdateState) -> Option<&'static str> {
         UpdateState::Paused
             if service.lifecycle().is_compose() && action == Some(FailureAction::Rollback) =>
         {
-            Some("the new version failed, and only `gantry rollback` starts the old one again")
+            Some("the new version failed; run `gantry rollback` to restore the previous one")
         }
         UpdateState::Paused => Some("the update failed and is paused"),
-        UpdateState::RollbackPaused => Some("neither the new version nor the old one runs"),
-        UpdateState::RollbackCompleted => Some("the new version failed, and the old one is back"),
+        UpdateState::RollbackPaused => Some("both the update and the rollback failed"),
+        UpdateState::RollbackCompleted => Some("the new version failed and was rolled back"),
         UpdateState::Updating | UpdateState::RollbackStarted | UpdateState::Completed => None,
     }
 }

@@ -1,4 +1,4 @@
-//! The front door as all routers see it: the services that people reach by a host name, and their tasks.
+//! HTTP ingress state for the reverse proxies: services routed by hostname, and their tasks.
 
 use super::mesh::{addresses_of, gateway_addresses};
 use super::network::is_fallback;
@@ -13,10 +13,10 @@ use gantry_model::shared::Shared;
 use gantry_model::task::Task;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The services of the front door by their ids.
+/// HTTP ingress services by ID.
 pub type HttpIngressServices = BTreeMap<String, Shared<HttpIngressService>>;
 
-/// The front door, made from a state alone.
+/// Builds the HTTP ingress state from scratch.
 pub fn whole(state: &State) -> HttpIngressServices {
     let services = state.persistent_services().map(AsRef::as_ref);
     services
@@ -24,8 +24,8 @@ pub fn whole(state: &State) -> HttpIngressServices {
         .collect()
 }
 
-/// Brings the front door from one state to a newer one. Only services that have changed are looked at, unless nodes
-/// or networks have. Returns whether there is a difference.
+/// Updates `front` from `old` to `new` and returns whether it changed. Rebuilds only the changed services,
+/// unless nodes or networks changed.
 pub fn follow(front: &mut HttpIngressServices, old: &State, new: &State) -> bool {
     if !new.nodes().is_same(old.nodes()) || !new.networks().is_same(old.networks()) {
         let now = whole(new);
@@ -66,7 +66,8 @@ fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressS
         let found = state.tasks_of_service(&service.id).filter(|task| which(state, task));
         let mut tasks: Vec<HttpIngressTask> = found
             .filter_map(|task| {
-                // In a network without a way out, only members reach a service. Their first connection comes here.
+                // Only members can reach a service on an internal network, but the connection that wakes it
+                // from zero still passes through the proxy.
                 let inner = || task.networks_attachments.first().filter(|_| wakes).map(addresses_of);
                 let addresses = gateway_addresses(state, task).or_else(inner)?;
                 Some(HttpIngressTask { id: task.id.clone(), node: task.node_id.clone(), addresses })

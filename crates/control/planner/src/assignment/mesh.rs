@@ -1,5 +1,4 @@
-//! The routing mesh as all nodes see it: the ports that every node answers on, and the addresses of their
-//! tasks.
+//! Routing mesh state: the ports published on every node and the addresses of their backend tasks.
 
 use super::network::{data_address, finishes, is_fallback, receives};
 use crate::state::State;
@@ -11,13 +10,12 @@ use gantry_model::service::{PublishMode, Service};
 use gantry_model::task::{NetworkAttachment, Task};
 use std::net::IpAddr;
 
-/// VXLAN identifier of the routing mesh. The identifiers of networks start above it.
+/// VNI of the routing mesh. Network VNIs start above it.
 pub const MESH_VNI: u32 = 4096;
-/// The mesh's address plan has room for this many nodes (see [`MeshNode`]).
+/// Maximum number of nodes in the mesh's address space (see [`MeshNode`]).
 const MAX_MESH_NODES: u16 = 254;
 
-/// Whether the mesh may have changed: because of a node, a network, a service with a port of the mesh, or its
-/// tasks.
+/// Returns whether the diff touches a node, a network, or a service with ingress ports or its tasks.
 pub fn concerns_mesh(old: &State, new: &State) -> bool {
     let publishes = |state: &State, service: &str| {
         let ports = state.services().get(service).map(|service| service.endpoint.ports.as_slice());
@@ -65,7 +63,7 @@ fn ingress_ports(state: &State, service: &Service) -> Vec<IngressPort> {
             })
             .collect();
         tasks.sort_unstable_by(|a, b| (&a.node, &a.addresses).cmp(&(&b.node, &b.addresses)));
-        // The tasks of a berth have the same addresses.
+        // Tasks that share a sandbox have the same addresses.
         tasks.dedup();
         tasks
     };
@@ -89,7 +87,7 @@ fn ingress_ports(state: &State, service: &Service) -> Vec<IngressPort> {
         .collect()
 }
 
-/// The task's addresses in the network that gives it its default gateway: the first one that is not internal.
+/// Returns a task's addresses on its first non-internal network, which provides its default gateway.
 pub fn gateway_addresses(state: &State, task: &Task) -> Option<Vec<IpAddr>> {
     let has_way_out =
         |id: &NetworkId| state.network(id).is_some_and(|n| !n.network.spec.internal && !n.is_of_nodes());
@@ -98,7 +96,7 @@ pub fn gateway_addresses(state: &State, task: &Task) -> Option<Vec<IpAddr>> {
     Some(addresses_of(attachment))
 }
 
-/// The addresses of a task in one network.
+/// Returns the IP addresses of a network attachment.
 pub fn addresses_of(attachment: &NetworkAttachment) -> Vec<IpAddr> {
     attachment.addresses.iter().filter_map(|address| address_of(address)).collect()
 }

@@ -1,5 +1,5 @@
-//! An overlay network as its nodes see it: members, services and their backends. It is updated with the
-//! differences between two states, so one more service costs little even if there are many.
+//! Overlay network state for nodes: endpoints, services and backends. Updates are incremental, so adding a
+//! service stays cheap on a large network.
 
 use crate::allocator::{network_of, targets};
 use crate::index::is_placed;
@@ -22,14 +22,14 @@ use std::net::IpAddr;
 /// Docker's option for the MTU of a network.
 const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 
-/// The address of a node's tunnel endpoint.
+/// Returns the address of a node's tunnel endpoint.
 pub fn data_address(node: &Node) -> Option<IpAddr> {
     let text = if node.data_path_addr.is_empty() { &node.status.addr } else { &node.data_path_addr };
     crate::allocator::host_of(text)
 }
 
-/// Whether connections are led to a task. One that inherits listening sockets gets them before it runs: they wait there. One
-/// that has moved has them already.
+/// Returns whether connections are routed to a task. This includes a starting task that inherits listening
+/// sockets, where connections queue, and a live-migrated task, which already holds connections.
 pub fn receives(state: &State, task: &Task) -> bool {
     let takes_over = (task.inherited_sandbox.is_some() || task.moved_from.is_some() && !arrives(task))
         && matches!(task.status.state, TaskState::Ready | TaskState::Starting)
@@ -38,7 +38,7 @@ pub fn receives(state: &State, task: &Task) -> bool {
     takes_over || serves(state, task)
 }
 
-/// The tasks that have not ended in the berth of a task, the newest first. They have the same addresses.
+/// Returns the non-terminal tasks that share a task's sandbox and addresses, newest first.
 fn in_shared_sandbox_of<'s>(state: &'s State, task: &Task) -> Vec<&'s Task> {
     let Some(shared_sandbox) = task.shared_sandbox() else { return Vec::new() };
     let here = state.tasks_of_node(&task.node_id).map(AsRef::as_ref);
@@ -51,8 +51,8 @@ fn in_shared_sandbox_of<'s>(state: &'s State, task: &Task) -> Vec<&'s Task> {
     all
 }
 
-/// Whether a task gets requests while no task of its service serves. It runs, but its health check has not passed yet. A
-/// check may call its own service, and members of a database wait for each other.
+/// Returns whether a task has started but not yet passed its health check. Such tasks receive traffic if no
+/// other task can, because a check may call its own service and database members wait for each other.
 fn starts(state: &State, task: &Task) -> bool {
     let container = task.spec.container_spec.as_ref();
     let check = container.and_then(|container| container.healthcheck.as_ref());
@@ -63,8 +63,8 @@ fn starts(state: &State, task: &Task) -> bool {
         && answers(state, &task.node_id)
 }
 
-/// Whether a task gets requests if no other does. Either it is paused, or unhealthy, which may be the fault of its check. Or its
-/// node does not answer, but a container outlives its daemon: then it serves until another one runs.
+/// Returns whether a task should receive traffic as a last resort. This covers paused tasks, unhealthy tasks
+/// (the check itself may be broken), and tasks on an unresponsive node (containers outlive their daemon).
 pub fn is_fallback(state: &State, task: &Task) -> bool {
     let is_silent = |node: &Node| node.status.state == NodeState::Down && !node.status.gone;
     if state.node(&task.node_id).is_some_and(|node| is_silent(node)) {
@@ -78,7 +78,7 @@ pub fn is_fallback(state: &State, task: &Task) -> bool {
     }
 }
 
-/// Whether a task may still be finishing its open requests although it was told to stop.
+/// Returns whether a stopping task may still be draining requests.
 pub fn finishes(state: &State, task: &Task) -> bool {
     task.status.state == TaskState::Running
         && task.desired_state > TaskState::Complete
@@ -90,8 +90,8 @@ fn addresses_in(task: &Task, network: &NetworkId) -> Vec<IpAddr> {
     here.iter().flat_map(|here| &here.addresses).filter_map(|address| address_of(address)).collect()
 }
 
-/// The addresses of a task in a network, and the address of its node's tunnel endpoint. None before the task
-/// has a node, while another task still has them before a move, and after it has ended.
+/// Returns a task's addresses on a network and its node's tunnel endpoint. Returns `None` if the task is
+/// unscheduled or terminal, or if the source task of a live migration still holds the addresses.
 fn location_of(state: &State, task: &Task, network: &NetworkId) -> Option<(Vec<IpAddr>, IpAddr)> {
     if !is_placed(task) || task.status.state.is_terminal() || holder(state, task).is_some() {
         return None;
@@ -101,7 +101,7 @@ fn location_of(state: &State, task: &Task, network: &NetworkId) -> Option<(Vec<I
     (!addresses.is_empty()).then_some((addresses, node))
 }
 
-/// A network as its nodes see it, made from a state alone.
+/// Builds an overlay network from scratch.
 pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> {
     if !network.is_allocated() || network.is_of_nodes() {
         return None;
@@ -111,7 +111,7 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
     let mut services: Vec<Shared<ServiceVip>> = services.map(Shared::from).collect();
     services.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     let taken = names_of_services(&services);
-    // Of tasks with the same addresses, the newest has them: it has moved.
+    // After a live migration, several tasks have the same addresses. The newest one owns them.
     let members =
         state.members_of(id).filter_map(|task| Some((endpoint(state, task, id, &taken)?, task.created_at)));
     let mut members: Vec<_> = members.collect();
@@ -134,7 +134,7 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
 /// The services and tasks that differ between two states whose nodes and networks are the same.
 pub struct Changes<'s> {
     state: &'s State,
-    /// Each task before and after.
+    /// Old and new version of each changed task.
     tasks: Vec<[Option<&'s Task>; 2]>,
     services: BTreeSet<&'s ServiceId>,
     /// Names of the services that were created, removed or renamed.
@@ -142,7 +142,7 @@ pub struct Changes<'s> {
 }
 
 impl<'s> Changes<'s> {
-    /// The differences between two states; `None` if their nodes or networks differ.
+    /// Diffs two states. Returns `None` if their nodes or networks differ.
     pub fn between(old: &'s State, new: &'s State) -> Option<Self> {
         if !new.nodes().is_same(old.nodes()) || !new.networks().is_same(old.networks()) {
             return None;
@@ -162,7 +162,7 @@ impl<'s> Changes<'s> {
         Some(Self { state: new, tasks, services, names })
     }
 
-    /// A network in the new state, made from its form in the old state.
+    /// Applies the diff to `seen`, the overlay network from the old state.
     pub fn follow(&self, seen: &Shared<OverlayNetwork>, network: &ClusterNetwork) -> Shared<OverlayNetwork> {
         let id = &network.network.id;
         let services = self.services_of(network);
@@ -183,7 +183,7 @@ impl<'s> Changes<'s> {
                 .any(|n| called.contains(n))
         };
         let others = self.state.members_of(id).filter(|task| renamed && touched(task)).map(AsRef::as_ref);
-        // An address stays with the other tasks of a berth when one of them ends.
+        // When a task exits, the other tasks in its sandbox keep the address.
         let beside =
             self.tasks.iter().flatten().flatten().flat_map(|task| in_shared_sandbox_of(self.state, task));
         let others: Vec<&Task> = others.chain(beside).chain(self.moves()).collect();
@@ -194,8 +194,8 @@ impl<'s> Changes<'s> {
         if changed { next.into() } else { seen.clone() }
     }
 
-    /// Both tasks of each move in the services that have changed, the newest last. A change of one decides where the other's
-    /// addresses are.
+    /// Returns the source and target task of each live migration in the changed services, newest last. A
+    /// change to either can relocate their shared addresses.
     fn moves(&self) -> Vec<&Task> {
         let tasks = self.services.iter().flat_map(|service| self.state.tasks_of_service(service));
         let pairs =
@@ -205,8 +205,8 @@ impl<'s> Changes<'s> {
         all
     }
 
-    /// The services that may have changed in a network, by name. `None` means that the service is no longer
-    /// in the network.
+    /// Returns the network's possibly changed services by name. `None` means that the service left the
+    /// network.
     fn services_of(&self, network: &ClusterNetwork) -> BTreeMap<String, Option<ServiceVip>> {
         let mut services: BTreeMap<String, Option<ServiceVip>> =
             self.names.iter().map(|name| ((*name).to_owned(), None)).collect();
@@ -216,7 +216,7 @@ impl<'s> Changes<'s> {
         services
     }
 
-    /// The members that may have changed in a network, by their addresses.
+    /// Returns the network's possibly changed endpoints, keyed by their addresses.
     fn endpoints_of(
         &self,
         network: &NetworkId,
@@ -266,7 +266,7 @@ fn names_of_services(services: &[Shared<ServiceVip>]) -> HashSet<&str> {
     services.iter().flat_map(|service| names_of(service)).collect()
 }
 
-/// A member of a network. `taken` are the names that belong to services.
+/// Builds a task's endpoint on a network. `taken` lists the DNS names reserved for services.
 fn endpoint(
     state: &State,
     task: &Task,
@@ -284,8 +284,8 @@ fn endpoint(
     Some(OverlayEndpoint { addresses, node_address, names })
 }
 
-/// The DNS names of one container. A node that does not answer keeps its tunnel entries, because perhaps only
-/// its managers cannot reach it, and replies must still arrive. But its containers lose their names.
+/// Returns a container's DNS names. Containers on an unresponsive node lose their names but keep their tunnel
+/// entries, because the node may be cut off only from the managers and replies must still reach it.
 fn endpoint_names(state: &State, task: &Task, network: &NetworkId, taken: &HashSet<&str>) -> Vec<String> {
     let shows = task.desired_state <= TaskState::Complete
         && task.status.state >= TaskState::Starting
@@ -293,8 +293,7 @@ fn endpoint_names(state: &State, task: &Task, network: &NetworkId, taken: &HashS
     if !answers(state, &task.node_id) || (!shows && !task.service_id.is_empty()) {
         return Vec::new();
     }
-    // Programs tell their peers their own host name. If that is also the name of a service, it means the
-    // service.
+    // Processes advertise their hostname to peers, so it must resolve. Service names take precedence.
     let container = task.status.container_status.iter().flat_map(TaskContainerStatus::names);
     let mut names: Vec<String> = container.filter(|name| !taken.contains(name)).map(str::to_owned).collect();
     names.extend(task.asked_name().filter(|name| !taken.contains(name.as_str())));
@@ -306,14 +305,14 @@ fn endpoint_names(state: &State, task: &Task, network: &NetworkId, taken: &HashS
     names.retain(|name| !name.is_empty() && *name != own);
     names.sort_unstable();
     names.dedup();
-    // The first name is the one that reverse lookups of its address return.
+    // Reverse lookups return the first name.
     if !own.is_empty() {
         names.insert(0, own);
     }
     names
 }
 
-/// The aliases of a service in a network, if the service is in it.
+/// Returns a service's aliases on a network, or `None` if it is not attached.
 fn aliases_in(state: &State, service: &Service, network: &ClusterNetwork) -> Option<Vec<String>> {
     let id = &network.network.id;
     let is_here = |target: &str| network_of(state, target).is_some_and(|other| other.network.id == *id);
@@ -327,7 +326,7 @@ fn aliases_in(state: &State, service: &Service, network: &ClusterNetwork) -> Opt
         })
 }
 
-/// A service as it is seen in a network; `None` if it is not in it.
+/// Returns a service's virtual IPs and backends on a network, or `None` if it is not attached.
 fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Option<ServiceVip> {
     let id = &network.network.id;
     let aliases = aliases_in(state, service, network).filter(|_| !job::is_transient(&service.spec))?;

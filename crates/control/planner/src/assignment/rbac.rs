@@ -1,4 +1,5 @@
-//! The part of every assignment that says who may do what. So each node decides by itself, also when it is cut off.
+//! Access control records in assignments. They let each node authorize requests locally, even during a
+//! partition.
 
 use crate::state::State;
 use gantry_model::shared::Shared;
@@ -6,13 +7,13 @@ use gantry_rbac::record::Entry;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The records that workers get. All assignments share one list.
+/// The access control records sent to workers. All assignments share one list.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RbacRecords {
-    /// An index of the store at which they were so. A manager that has not reached it knows older ones.
+    /// Log index at which the records were read. A manager behind this index has older records.
     pub index: u64,
-    /// Sorted by key.
+    /// The records, sorted by key.
     pub entries: Shared<Vec<Shared<Entry>>>,
 }
 
@@ -31,7 +32,7 @@ impl RbacRecords {
         }
     }
 
-    /// Moves on to a newer state. Returns whether the records have changed.
+    /// Advances to a newer state and returns whether the records changed.
     pub(super) fn follow(&mut self, old: &State, new: &State) -> bool {
         let has_changed = !new.rbac().changes(old.rbac()).is_empty();
         if has_changed {
@@ -40,7 +41,7 @@ impl RbacRecords {
         has_changed
     }
 
-    /// Whether there are no records.
+    /// Returns whether there are no records.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

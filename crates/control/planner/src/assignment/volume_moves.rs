@@ -1,4 +1,4 @@
-//! The parts that nodes have in moves of volumes.
+//! Per-node assignments for volume moves.
 
 use crate::index::is_live;
 use crate::state::State;
@@ -8,7 +8,7 @@ use gantry_model::volume_move::{MoveAssignment, MovePhase};
 use gantry_resources::volume_move::{VolumeMove, VolumeMoveStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The moves of each node that has any, with the index at which they last changed.
+/// Active moves by node, with the log index at which they last changed.
 #[derive(Debug, Default)]
 pub(super) struct VolumeMoves(BTreeMap<NodeId, (u64, Vec<MoveAssignment>)>);
 
@@ -19,7 +19,7 @@ impl VolumeMoves {
         moves
     }
 
-    /// Moves on to a newer state, and returns the nodes whose moves have changed.
+    /// Advances to a newer state and returns the nodes whose moves changed.
     pub fn follow(&mut self, state: &State) -> BTreeSet<NodeId> {
         let now = by_node(state);
         let mut changed: BTreeSet<NodeId> =

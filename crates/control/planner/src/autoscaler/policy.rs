@@ -1,4 +1,4 @@
-//! The policy: how a service is scaled, as its labels say.
+//! Parses autoscaling policies from service labels.
 
 use crate::schedule::{self, Schedule, ScheduleError, UnknownZone};
 use gantry_model::function::Function;
@@ -9,85 +9,86 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use std::time::Duration;
 
-/// For how long fewer tasks must be enough until some are removed.
+/// Default time for which demand must stay low before scaling down.
 const DEFAULT_SCALE_DOWN_DELAY: Duration = Duration::from_secs(60);
-/// How long a service that may have no task goes without a request until it has none.
+/// Default time without requests before scaling to zero.
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// The longest window of a schedule.
+/// Maximum length of a scheduled window.
 const MAX_WINDOW: Duration = Duration::from_secs(366 * 24 * 3600);
 
-/// How a service is scaled.
+/// A service's autoscaling policy.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Policy {
-    /// The fewest tasks.
+    /// Minimum replica count.
     pub min: u64,
-    /// The most tasks.
+    /// Maximum replica count.
     pub max: u64,
-    /// What one task is for.
+    /// Target load per task.
     pub each: TaskTargets,
-    /// Where a figure of the user's comes from.
+    /// URL of the custom metric, if any.
     pub metric: Option<String>,
-    /// When there are more tasks than the fewest.
+    /// Scheduled windows that raise the minimum replica count.
     pub windows: Vec<Window>,
-    /// The most tasks that are added in a minute.
+    /// Maximum tasks added per minute, or `None` for no limit.
     pub up: Option<u64>,
-    /// The most tasks that are removed in a minute.
+    /// Maximum tasks removed per minute, or `None` for no limit.
     pub down: Option<u64>,
-    /// For how long fewer tasks must be enough until some are removed.
+    /// Time for which demand must stay low before scaling down.
     pub calm: Duration,
-    /// After this time without a request, the last task goes.
+    /// Time without requests before scaling to zero.
     pub idle: Duration,
 }
 
-/// The share of one task, by each measure.
+/// Target load per task. Metrics set to `None` are ignored.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct TaskTargets {
-    /// Requests at once.
+    /// Concurrent requests.
     pub at_once: Option<f64>,
-    /// Requests in a second.
+    /// Requests per second.
     pub rate: Option<f64>,
-    /// Processors.
+    /// CPU usage in cores.
     pub cpu: Option<f64>,
     /// Memory in bytes.
     pub memory: Option<f64>,
-    /// Of the user's figure.
+    /// Value of the custom metric.
     pub metric: Option<f64>,
 }
 
-/// A time with more tasks.
+/// A recurring period with a higher minimum replica count.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Window {
     begin: Schedule,
     length: Duration,
-    /// The fewest tasks meanwhile.
+    /// Minimum replica count during the window.
     pub min: u64,
-    /// The words of the label.
+    /// The window as written in the label.
     pub text: String,
 }
 
-/// Why the autoscaling labels of a service are invalid.
+/// An error in a service's autoscaling labels.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidPolicy {
     /// The service is not replicated.
-    #[error("labels {PREFIX}… need a replicated service")]
+    #[error("{PREFIX}* labels require a replicated service")]
     NotReplicated,
     /// No setting has this name.
     #[error(
-        "label {PREFIX}{0} is not known: there are min, max, at-once, rate, cpu, memory, metric, metric-each, schedule, zone, up, down, calm, idle"
+        "unknown label {PREFIX}{0}: expected one of min, max, at-once, rate, cpu, memory, metric, \
+         metric-each, schedule, zone, up, down, calm, idle"
     )]
     UnknownSetting(String),
     /// A value does not parse.
-    #[error("label {PREFIX}{name}: {value:?} is no {expected}")]
+    #[error("label {PREFIX}{name}: invalid value {value:?}: expected {expected}")]
     Value {
         /// The name of the setting.
         name: String,
-        /// Its value.
+        /// The rejected value.
         value: String,
-        /// The kind of value that it accepts.
+        /// Description of the accepted values.
         expected: &'static str,
     },
     /// A value is a percentage of a limit that the service does not have.
-    #[error("label {PREFIX}{name}: {value:?} is no share of anything without --limit-{name}")]
+    #[error("label {PREFIX}{name}: percentage {value:?} requires --limit-{name}")]
     NoLimit {
         /// `cpu` or `memory`.
         name: String,
@@ -101,26 +102,28 @@ pub enum InvalidPolicy {
     #[error("label {PREFIX}schedule: {0}")]
     Window(InvalidWindow),
     /// This window asks for more tasks than the maximum.
-    #[error("label {PREFIX}schedule: {0:?} wants more tasks than {PREFIX}max")]
+    #[error("label {PREFIX}schedule: {0:?} exceeds {PREFIX}max")]
     WindowAboveMax(String),
     /// The maximum is missing or zero.
-    #[error("label {PREFIX}max is missing: the most tasks, from 1 on")]
+    #[error("label {PREFIX}max is required: set the maximum number of tasks, at least 1")]
     MissingMax,
     /// The maximum is less than the minimum.
     #[error("label {PREFIX}max is below {PREFIX}min")]
     MaxBelowMin,
     /// A custom metric lacks its URL or its target.
     #[error(
-        "labels {PREFIX}metric and {PREFIX}metric-each belong together: an address that gives a number, and how much of it is for one task"
+        "labels {PREFIX}metric (a URL that returns a number) and {PREFIX}metric-each (the target per task) \
+         must be set together"
     )]
     IncompleteMetric,
     /// A function has a CPU or memory target.
-    #[error("functions are scaled by {PREFIX}at-once or {PREFIX}rate: each call has its own container")]
+    #[error(
+        "functions cannot scale on CPU or memory because each call has its own container; use \
+         {PREFIX}at-once or {PREFIX}rate"
+    )]
     FunctionWithResourceTarget,
     /// The number of tasks would never change.
-    #[error(
-        "labels {PREFIX}… name nothing by which the number of tasks could change, such as at-once, cpu, schedule, or min=0"
-    )]
+    #[error("{PREFIX}* labels define no scaling trigger; set one such as at-once, cpu, schedule or min=0")]
     NoTarget,
 }
 
@@ -130,31 +133,31 @@ impl InvalidPolicy {
     }
 }
 
-/// Why a window of an autoscaling schedule is invalid.
+/// An error in an autoscaling schedule window.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidWindow {
     /// This window does not have the form `CRON for DURATION: NUMBER`.
-    #[error("{0:?} is no schedule such as \"55 7 * * mon-fri for 10h: 5\"")]
+    #[error("invalid window {0:?}: expected a value such as \"55 7 * * mon-fri for 10h: 5\"")]
     Syntax(String),
-    /// Its start is invalid.
+    /// The cron expression is invalid.
     #[error(transparent)]
     Start(#[from] ScheduleError),
-    /// Its duration does not parse.
+    /// The duration is invalid.
     #[error(transparent)]
     Duration(#[from] duration::InvalidDuration),
     /// This window is empty or too long.
-    #[error("{0:?} must last for more than no time and at most a year")]
+    #[error("invalid window {0:?}: duration must be positive and at most a year")]
     Length(String),
 }
 
 impl Window {
-    /// Whether it is open.
+    /// Returns whether the window is active at `now`.
     pub fn is_open(&self, now: Timestamp) -> bool {
         let first = self.begin.next(now.saturating_sub(self.length).unwrap_or(now));
         first.is_some_and(|begin| begin <= now)
     }
 
-    /// Reads `CRON for DURATION: NUMBER`.
+    /// Parses `CRON for DURATION: NUMBER`.
     fn parse(text: &str, zone: &TimeZone) -> Result<Self, InvalidWindow> {
         let parts = text.rsplit_once(':').and_then(|(time, min)| Some((time.rsplit_once(" for ")?, min)));
         let form = || InvalidWindow::Syntax(text.to_owned());
@@ -173,7 +176,12 @@ impl Window {
 }
 
 impl Policy {
-    /// Reads the labels; `None` if there are none.
+    /// Parses a service's autoscaling labels. Returns `None` if it has none.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the service is not replicated, a label is unknown or malformed, `max` is missing, or the
+    /// settings are inconsistent or define no scaling trigger.
     pub fn from_spec(spec: &ServiceSpec) -> Result<Option<Self>, InvalidPolicy> {
         let labels = http_ingress::labels_below(spec, &[PREFIX]);
         if labels.is_empty() {
@@ -197,13 +205,13 @@ impl Policy {
         let named = labels.iter().filter_map(|(key, value)| Some((key.strip_prefix(PREFIX)?, value.trim())));
         for (name, value) in named {
             let wrong = |expected: &'static str| InvalidPolicy::value(name, value, expected);
-            let count = || value.parse::<u64>().map_err(|_| wrong("whole number"));
+            let count = || value.parse::<u64>().map_err(|_| wrong("a non-negative integer"));
             let some = || match count()? {
-                0 => Err(wrong("whole number above zero")),
+                0 => Err(wrong("a positive integer")),
                 count => Ok(Some(count)),
             };
-            let amount = || positive(value).map(Some).ok_or_else(|| wrong("number above zero"));
-            let time = || duration::parse(value).map_err(|_| wrong("duration such as 5m"));
+            let amount = || positive(value).map(Some).ok_or_else(|| wrong("a positive number"));
+            let time = || duration::parse(value).map_err(|_| wrong("a duration such as 5m"));
             match name {
                 "min" => policy.min = count()?,
                 "max" => policy.max = count()?,
@@ -221,7 +229,7 @@ impl Policy {
                 "metric" if value.starts_with("http://") || value.starts_with("https://") => {
                     policy.metric = Some(value.to_owned());
                 }
-                "metric" => return Err(wrong("address such as http://127.0.0.1:9100/queue")),
+                "metric" => return Err(wrong("a URL such as http://127.0.0.1:9100/queue")),
                 "metric-each" => policy.each.metric = amount()?,
                 "schedule" => {
                     windows = value.split(';').map(str::trim).filter(|text| !text.is_empty()).collect()
@@ -270,7 +278,7 @@ fn to_float(bytes: u64) -> f64 {
     bytes as f64
 }
 
-/// An amount, or the percentage of a limit.
+/// Parses an absolute amount or a percentage of `limit`.
 fn share(
     name: &str,
     value: &str,
@@ -279,15 +287,15 @@ fn share(
 ) -> Result<f64, InvalidPolicy> {
     let wrong = |expected: &'static str| InvalidPolicy::value(name, value, expected);
     let Some(percent) = value.strip_suffix('%') else {
-        return amount(value).ok_or_else(|| wrong("amount above zero, nor a percentage such as 70%"));
+        return amount(value).ok_or_else(|| wrong("a positive amount or a percentage such as 70%"));
     };
-    let percent = positive(percent.trim()).ok_or_else(|| wrong("percentage such as 70%"))?;
+    let percent = positive(percent.trim()).ok_or_else(|| wrong("a percentage such as 70%"))?;
     let limit =
         limit.ok_or_else(|| InvalidPolicy::NoLimit { name: name.to_owned(), value: value.to_owned() })?;
     Ok(limit * percent / 100.0)
 }
 
-/// The processor time (in nanoseconds for each second) and the memory that a task may use, or else those that it reserves.
+/// Returns a task's CPU limit in nano-CPUs and memory limit in bytes, falling back to its reservations.
 #[allow(clippy::cast_precision_loss)]
 fn limits(spec: &ServiceSpec) -> (Option<f64>, Option<f64>) {
     let resources = &spec.task_template.resources;
@@ -311,14 +319,14 @@ mod tests {
             Policy::from_spec(&service(labels, 1, None).spec).expect_err("it is wrong").to_string()
         };
         assert!(reason(&[("min", "1")]).contains("max"));
-        assert!(reason(&[("max", "many")]).contains("whole number"));
+        assert!(reason(&[("max", "many")]).contains("non-negative integer"));
         assert!(reason(&[("max", "3"), ("min", "4")]).contains("below"));
-        assert!(reason(&[("max", "3"), ("cpus", "4")]).contains("not known"));
-        assert!(reason(&[("max", "3"), ("at-once", "0")]).contains("above zero"));
+        assert!(reason(&[("max", "3"), ("cpus", "4")]).contains("unknown label"));
+        assert!(reason(&[("max", "3"), ("at-once", "0")]).contains("a positive number"));
         assert!(reason(&[("max", "3"), ("cpu", "70%")]).contains("--limit-cpu"));
         assert!(reason(&[("max", "3"), ("memory", "lots")]).contains("percentage"));
         assert!(reason(&[("max", "3"), ("metric", "http://a/")]).contains("metric-each"));
-        assert!(reason(&[("max", "3"), ("schedule", "0 8 * * * for 1h: 4")]).contains("more tasks"));
+        assert!(reason(&[("max", "3"), ("schedule", "0 8 * * * for 1h: 4")]).contains("exceeds"));
         assert!(reason(&[("max", "3"), ("schedule", "at eight")]).contains("such as"));
         assert!(reason(&[("max", "3"), ("zone", "Mars/Olympus")]).contains("time zone"));
         assert_eq!(Policy::from_spec(&service(&[], 1, None).spec).expect("no labels"), None);

@@ -1,4 +1,4 @@
-//! From a fault's record to its report.
+//! Builds a fault's report from its recorded events.
 
 use super::StoredFault;
 use gantry_model::duration;
@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Adds up the entries of all nodes, and checks the expectations.
+/// Aggregates the entries from all nodes and checks the fault's expectations.
 pub fn report(stored: &StoredFault, mut entries: Vec<Entry>, now: Timestamp) -> Report {
     entries.sort_by_key(|entry| entry.time);
     let fault = stored.view(now);
@@ -58,26 +58,26 @@ fn unmet(stored: &StoredFault, report: &Report) -> Vec<String> {
     let (policy, state) = (&stored.policy, report.fault.state);
     let given = |key: &str| stored.spec.settings.0.get(key).map(|values| values.concat()).unwrap_or_default();
     let mut unmet = Vec::new();
-    // A game day in which nothing happened proves nothing.
+    // A fault that injected nothing must not count as passed.
     if state.is_over() && !report.entries.iter().any(|entry| matches!(entry.what, FaultEvent::Began { .. })) {
-        unmet.push("the fault has hit nobody".to_owned());
+        unmet.push("the fault did not affect any target".to_owned());
     }
     if let Some(most) = policy.expectations.max_failed {
         if state.is_over() && report.requests.iter().all(|row| row.in_rounds.count == 0) {
-            unmet.push("no request was counted during a round, so max-failed can't be checked".to_owned());
+            unmet.push("cannot check max-failed: no requests were recorded during a round".to_owned());
         }
         for RequestRow { subject, in_rounds, .. } in
             report.requests.iter().filter(|row| row.in_rounds.failed_share() > most)
         {
             let (failed, count, percent) = (in_rounds.failed, in_rounds.count, in_rounds.failed_percent());
-            unmet.push(format!("{failed} of {count} requests to {subject} failed during the rounds ({percent}), and max-failed is {}", given("max-failed")));
+            unmet.push(format!("{failed} of {count} requests to {subject} failed during the rounds ({percent}), exceeding max-failed {}", given("max-failed")));
         }
     }
     for row in &report.requests {
         let slowest = Duration::from_millis((row.in_rounds.slowest.max(row.otherwise.slowest) * 1e3) as u64);
         if policy.expectations.max_answer_time.is_some_and(|most| slowest > most) {
             unmet.push(format!(
-                "a request to {} took {}, and max-answer-time is {}",
+                "a request to {} took {}, exceeding max-answer-time {}",
                 row.subject,
                 duration::format(slowest),
                 given("max-answer-time")
@@ -88,9 +88,8 @@ fn unmet(stored: &StoredFault, report: &Report) -> Vec<String> {
         for HealthRow { subject, last, desired, .. } in
             report.health.iter().filter(|row| row.last < row.desired)
         {
-            unmet.push(format!(
-                "{last} of {desired} of {subject} were healthy when the time for recovery was over"
-            ));
+            unmet
+                .push(format!("{subject} had {last} of {desired} healthy at the end of the recovery period"));
         }
     }
     unmet

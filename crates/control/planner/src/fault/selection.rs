@@ -1,7 +1,8 @@
-//! The choice of victims.
+//! Selects fault targets within their disruption budgets.
 //!
-//! A container is *whole* if it is healthy, and neither it nor its node is hit by any fault. Budgets count whole containers, as the
-//! disruption budgets of Kubernetes do. So faults share a budget with each other, and with real failures.
+//! A container is available (`whole` in the code) if it is healthy and no fault affects it or its node.
+//! Budgets count available containers, like Kubernetes disruption budgets, so concurrent faults and real
+//! failures draw on the same budget.
 
 use super::snapshot::{ClusterSnapshot, ContainerSnapshot, NodeSnapshot};
 use super::{StoredFault, later};
@@ -13,18 +14,18 @@ use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Managers bear so much between them. Without their majority the stop button would not reach a node.
+/// Highest latency that managers tolerate without risking quorum, which is needed to stop a fault.
 const MAX_MANAGER_LATENCY: Duration = Duration::from_millis(250);
 const MAX_MANAGER_LOSS: f64 = 0.1;
 
-/// What should be done now.
+/// The result of target selection.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Decision {
-    /// All injections that should exist, by node.
+    /// All injections that should be active, by node.
     pub injections: BTreeMap<NodeId, Vec<Injection>>,
-    /// Why a fault hits nobody in its round, or lets somebody go.
+    /// Fault ID, round and reason for each injection that was withheld or lifted.
     pub held_back: Vec<(ResourceId, u64, String)>,
-    /// Rounds that must be in the store before their injections are sent, because these can't be taken back.
+    /// Rounds with irreversible injections, which must be committed before the injections are sent.
     pub to_store: Vec<(ResourceId, u64)>,
 }
 
@@ -53,7 +54,7 @@ impl<'s> Target<'s> {
     }
 }
 
-/// One fault in a round.
+/// The active round of a fault.
 struct Round<'f> {
     fault: &'f StoredFault,
     number: u64,
@@ -66,40 +67,40 @@ impl Round<'_> {
     }
 }
 
-/// Why a fault must not hit a target.
+/// The reason that a target is excluded from a fault.
 #[derive(Debug, thiserror::Error)]
 enum Refusal<'s> {
     #[error("{0} is protected by the label {EXEMPT_LABEL}")]
     Exempt(String),
-    #[error("{0} does not answer, perhaps because it has this fault already")]
+    #[error("{0} is not responding, possibly because it already has this fault")]
     Unreachable(String),
     #[error("{0} is not healthy")]
     Unhealthy(String),
-    #[error("{name} has {other}, which excludes it")]
+    #[error("{name} already has the conflicting fault {other}")]
     Conflict { name: String, other: &'s Effect },
     #[error("{0} shares no network with a peer")]
     NoPeer(String),
-    #[error("{affected} of {size} of {group} would be hit or missing, and max is {most}")]
+    #[error("{group} would have {affected} of {size} affected or missing, exceeding max {most}")]
     AboveMax { group: &'s str, size: u64, affected: u64, most: u64 },
-    #[error("{whole} of {size} of {group} would be healthy and untouched, and min-healthy is {least}")]
+    #[error("{group} would have {whole} of {size} healthy and unaffected, below min-healthy {least}")]
     BelowMinHealthy { group: &'s str, size: u64, whole: u64, least: u64 },
-    #[error("the managers might lose their majority without {0}")]
+    #[error("the managers might lose quorum without {0}")]
     Quorum(String),
-    #[error("nothing that runs fits the target")]
+    #[error("no running container or node matches the target")]
     NoMatch,
 }
 
-/// The decision while it is made.
+/// Working state of target selection.
 struct Selection<'s> {
     snapshot: &'s ClusterSnapshot,
     /// The containers of each group.
     groups: BTreeMap<&'s str, Vec<Target<'s>>>,
-    /// The effects on each container and node, by its id.
+    /// Active effects by container or node ID.
     hit: BTreeMap<&'s str, Vec<&'s Effect>>,
     decision: Decision,
 }
 
-/// Decides which injections should exist now.
+/// Decides which injections should be active at `now`.
 pub fn decide(snapshot: &ClusterSnapshot, faults: &[StoredFault], now: Timestamp) -> Decision {
     let round = |fault| match StoredFault::at(fault, now) {
         (SchedulePhase::Round(number), left) => Some(Round { fault, number, ends_at: later(now, left) }),
@@ -118,7 +119,8 @@ pub fn decide(snapshot: &ClusterSnapshot, faults: &[StoredFault], now: Timestamp
 }
 
 impl<'s> Selection<'s> {
-    /// Keeps a fault's injections, unless too few containers are whole by now, or a victim is exempt.
+    /// Renews a fault's injections, except where the target became exempt or too few containers remain
+    /// available.
     fn go_on(&mut self, round: &Round<'s>) {
         let policy = &round.fault.policy;
         for host in &self.snapshot.hosts {
@@ -126,7 +128,7 @@ impl<'s> Selection<'s> {
                 let own = all.iter().filter(|injection| round.has(injection));
                 own.filter_map(|injection| Target::for_injection(host, injection)).collect::<Vec<_>>()
             };
-            // A container that got a signal may take its time to end.
+            // A signaled container can take a while to exit, so keep counting it as affected.
             for place in places(&host.past).into_iter().filter(|_| policy.effect.is_once()) {
                 self.hit.entry(place.key()).or_default().push(&policy.effect);
             }
@@ -134,14 +136,14 @@ impl<'s> Selection<'s> {
                 match self.spares_exempt(policy, place).and_then(|()| self.keeps_enough(policy, place)) {
                     Ok(()) => self.inject(round, place),
                     Err(reason) => {
-                        self.hold_back(round, format!("{} is let go: {reason}", victim(place).name))
+                        self.hold_back(round, format!("fault lifted from {}: {reason}", victim(place).name))
                     }
                 }
             }
         }
     }
 
-    /// Adds as many victims as the budget allows.
+    /// Adds as many targets as the budget allows.
     fn add(&mut self, round: &Round<'s>) {
         let (fault, policy) = (round.fault, &round.fault.policy);
         if policy.effect.is_once() && fault.last_round >= round.number {
@@ -151,7 +153,7 @@ impl<'s> Selection<'s> {
             place.host.injections.iter().chain(&place.host.past).any(|one| round.has(one) && place.has(one))
         };
         let (had, mut places): (Vec<_>, Vec<_>) = self.targets(policy).into_iter().partition(had);
-        // Each round has another order, and every leader finds the same.
+        // Shuffle by hash, so that the order varies by round but is the same on every leader.
         places.sort_by_cached_key(|place| {
             Digest::from_content(format!("{}/{}/{}", fault.id, round.number, place.key()).as_bytes()).hex()
         });
@@ -233,8 +235,9 @@ impl<'s> Selection<'s> {
         }
     }
 
-    /// The name and the size of the group of `one`, and how many of it are whole if `victim` is hit. Nodes, and containers outside
-    /// services, form a group with the other targets of their kind.
+    /// Returns the name and size of the group containing `one`, and how many members stay available if
+    /// `victim` is affected. Nodes and standalone containers are grouped with the other targets of their
+    /// kind.
     fn count(&self, policy: &Policy, one: Target<'s>, victim: Target<'s>) -> (&'s str, u64, u64) {
         let alone;
         let (name, places) = match one.member.map(ContainerSnapshot::group) {
@@ -261,7 +264,7 @@ impl<'s> Selection<'s> {
             && !is_hit(place.host.id.as_str())
     }
 
-    /// Checks `min-healthy`: for a container's group, or for each service on a node.
+    /// Checks `min-healthy` for a container's group, or for each service on a node.
     fn keeps_enough(&self, policy: &Policy, victim: Target<'s>) -> Result<(), Refusal<'s>> {
         let concerned: Vec<&ContainerSnapshot> = match victim.member {
             Some(member) => vec![member],
@@ -278,7 +281,7 @@ impl<'s> Selection<'s> {
         Ok(())
     }
 
-    /// No fault parts so many managers from the others that they can't decide any more.
+    /// Rejects a target if the fault could cost the managers their quorum.
     fn keeps_majority(
         &self,
         policy: &Policy,

@@ -1,4 +1,5 @@
-//! The scene: the cluster as faults see it. The store says what should run, and the nodes say what does.
+//! The cluster snapshot for fault injection, combining desired state from the store with observed state from
+//! the nodes.
 
 use crate::State;
 use crate::status::{serves, service_status};
@@ -11,54 +12,51 @@ use std::net::{IpAddr, SocketAddr};
 
 type Labels = BTreeMap<String, String>;
 
-/// The nodes with their containers, and the services.
+/// A snapshot of nodes, containers and services.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterSnapshot {
     pub(super) hosts: Vec<NodeSnapshot>,
-    /// By name.
+    /// Services by name.
     pub(super) services: BTreeMap<String, ServiceSnapshot>,
 }
 
-/// A service.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ServiceSnapshot {
-    /// So many tasks should run.
+    /// Number of tasks that should be running.
     pub desired: u64,
     pub labels: Labels,
 }
 
-/// A node.
 #[derive(Debug, Clone, Default)]
 pub(super) struct NodeSnapshot {
     pub id: NodeId,
     pub name: String,
     pub labels: Labels,
     pub is_manager: bool,
-    /// The services that have tasks there, or had lately.
+    /// Services with current or recent tasks on the node.
     pub services: BTreeSet<String>,
     pub addresses: BTreeSet<IpAddr>,
-    /// Whether it has answered. If not, nothing below is known.
+    /// Whether the node responded to the poll. If not, the fields below are empty.
     pub answers: bool,
     pub members: Vec<ContainerSnapshot>,
     pub injections: Vec<Injection>,
     pub past: Vec<Injection>,
 }
 
-/// A container.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ContainerSnapshot {
     pub seen: ObservedContainer,
-    /// The name of its task's service.
+    /// Service name, or `None` for a standalone container.
     pub service: Option<String>,
 }
 
 impl ContainerSnapshot {
-    /// The same for all containers of a node that share a network namespace.
+    /// Returns a key that identifies the container's network namespace on its node.
     pub fn network(&self) -> &str {
         self.seen.network_of.as_ref().map_or(self.seen.id.as_str(), SandboxId::as_str)
     }
 
-    /// The name of the containers that do the same work; `None` if it stands alone.
+    /// Returns the container's swarm or Compose service name, or `None` if it is standalone.
     pub fn group(&self) -> Option<&str> {
         self.service.as_deref().or(self.seen.compose_service.as_deref())
     }
@@ -102,7 +100,7 @@ impl NodeSnapshot {
 }
 
 impl ClusterSnapshot {
-    /// The scene of a state, with the surveys of the nodes that have answered.
+    /// Builds a snapshot from `state` and the inventories of the nodes that responded.
     pub fn new(state: &State, surveys: &BTreeMap<NodeId, NodeInventory>) -> Self {
         let services = state.persistent_services().map(|service| {
             let status = service_status(state, service);
@@ -121,7 +119,7 @@ impl ClusterSnapshot {
         self.hosts.iter().flat_map(|host| host.members.iter().map(move |member| (host, member)))
     }
 
-    /// The labels of a container, and those of its service.
+    /// Returns the labels of a container and its service.
     fn labels<'s>(&'s self, member: &'s ContainerSnapshot) -> Vec<&'s Labels> {
         let service = member.service.as_ref().and_then(|name| self.services.get(name));
         [&member.seen.labels].into_iter().chain(service.map(|service| &service.labels)).collect()
@@ -136,7 +134,7 @@ impl ClusterSnapshot {
         self.labels(member).into_iter().chain([&host.labels]).any(|labels| labels.contains_key(EXEMPT_LABEL))
     }
 
-    /// The addresses at the other end of the packets that a fault hits, as a container or a node sees them. `None`: anybody.
+    /// Returns the remote addresses whose traffic with the target is affected. `None` matches any address.
     pub(super) fn peers(
         &self,
         policy: &Policy,
@@ -156,7 +154,7 @@ impl ClusterSnapshot {
                 member.seen.id != victim.seen.id
                     && (peer.means_nodes() && host.fits(peer) || self.fits(peer, host, member))
             };
-            // Each node's bridges have the same addresses.
+            // Consider only shared networks, because bridge addresses repeat across nodes.
             let is_shared =
                 |network: &NetworkId| victim.seen.addresses.iter().any(|own| own.network == *network);
             let addresses = self.members().filter(is_peer).flat_map(|(_, member)| &member.seen.addresses);
@@ -167,7 +165,7 @@ impl ClusterSnapshot {
         Some(peers.into_iter().collect())
     }
 
-    /// How many containers are healthy, and how many should be: for what a fault aims at, and for what was `known` before.
+    /// Returns healthy and desired container counts for the fault's targets and for the subjects in `known`.
     pub fn health(
         &self,
         policy: &Policy,
@@ -177,7 +175,7 @@ impl ClusterSnapshot {
         let subject = |member: &ContainerSnapshot| member.group().unwrap_or(&member.seen.name).to_owned();
         let fitting =
             self.members().filter(|(host, member)| selectors().any(|one| self.fits(one, host, member)));
-        // These are known while their containers or nodes are away, too.
+        // Include these services even while their containers or nodes are unreachable.
         let hosts = self.hosts.iter().filter(|host| policy.target.means_nodes() && host.fits(&policy.target));
         let named = hosts.flat_map(|host| &host.services).chain(selectors().flat_map(|one| &one.services));
         let named = named.filter(|name| self.services.contains_key(*name)).chain(known.keys()).cloned();

@@ -1,4 +1,4 @@
-//! Whom faults hit, and what their reports say.
+//! Tests for fault target selection and reports.
 
 use super::snapshot::{ContainerSnapshot, NodeSnapshot, ServiceSnapshot};
 use super::*;
@@ -12,7 +12,7 @@ fn at(seconds: u64) -> Timestamp {
     later(Timestamp::UNIX_EPOCH, Duration::from_secs(seconds))
 }
 
-/// A fault of `key value; key value` that was created at second 0, with a round of 10 s in each minute.
+/// Builds a fault from `key value; key value` settings, created at second 0 with one 10 s round per minute.
 fn fault(name: &str, text: &str) -> StoredFault {
     let mut settings = Settings::default();
     for setting in format!("{text}; for 10s; every 1m; duration 1h").split("; ") {
@@ -24,7 +24,8 @@ fn fault(name: &str, text: &str) -> StoredFault {
     StoredFault { id, spec, policy, created_at: at(0), stopped_at: None, last_round: 0 }
 }
 
-/// Three managers. Node N has `webN` and `dbN`, in one overlay network and on its own bridge.
+/// Builds a cluster of three managers. Node N runs `webN` and `dbN` on a shared overlay network and a local
+/// bridge.
 fn snapshot() -> ClusterSnapshot {
     let host = |n: u8| {
         let member = |service: &str, last: u8| {
@@ -74,7 +75,7 @@ fn reason(decision: &Decision) -> &str {
     &decision.held_back[0].2
 }
 
-/// The nodes do what was decided.
+/// Applies the decision as the nodes would.
 fn obey(snapshot: &mut ClusterSnapshot, decision: &Decision) {
     for host in &mut snapshot.hosts {
         host.injections = decision.injections.get(&host.id).cloned().unwrap_or_default();
@@ -118,7 +119,7 @@ fn faults_share_a_budget_with_each_other_and_with_real_failures() {
     let mut scene = snapshot();
     (scene.hosts[2].answers, scene.hosts[2].members) = (false, Vec::new());
     let decision = decide(&scene, &faults[..1], at(1));
-    assert_eq!(reason(&decision), "2 of 3 of web would be hit or missing, and max is 1");
+    assert_eq!(reason(&decision), "web would have 2 of 3 affected or missing, exceeding max 1");
 }
 
 #[test]
@@ -131,7 +132,9 @@ fn a_victim_is_let_go_when_too_few_are_healthy() {
         false;
     let second = decide(&scene, &faults, at(2));
     assert!(
-        victims(&second).is_empty() && reason(&second).contains("is let go: 1 of 3 of web"),
+        victims(&second).is_empty()
+            && reason(&second).contains("fault lifted from")
+            && reason(&second).contains(": web would have 1 of 3"),
         "{second:?}"
     );
 }
@@ -162,7 +165,7 @@ fn an_exempt_container_protects_its_network_and_a_late_label_frees_a_victim() {
     let first = decide(&scene, &cut, at(1));
     obey(&mut scene, &first);
     scene.hosts[0].members[1].seen.labels.insert(EXEMPT_LABEL.into(), String::new());
-    assert!(reason(&decide(&scene, &cut, at(2))).contains("web1 is let go: web1 is protected"));
+    assert!(reason(&decide(&scene, &cut, at(2))).contains("fault lifted from web1: web1 is protected"));
     assert_eq!(victims(&decide(&scene, &[fault("g", "target container=web1; pause")], at(2))), ["web1"]);
 }
 
@@ -178,7 +181,7 @@ fn the_managers_keep_their_majority_and_services_their_tasks() {
     let decision = down("max all");
     assert_eq!(victims(&decision).len(), 1);
     assert_eq!(injections(&decision)[0].peers.as_ref().unwrap().len(), 2);
-    assert!(reason(&down("min-healthy 3")).contains("min-healthy is 3"));
+    assert!(reason(&down("min-healthy 3")).contains("below min-healthy 3"));
 }
 
 #[test]
@@ -230,10 +233,10 @@ fn a_report_adds_the_record_up_and_names_what_was_not_met() {
     assert_eq!(
         report.unmet,
         [
-            "the fault has hit nobody",
-            "2 of 100 requests to http://a/ failed during the rounds (2%), and max-failed is 1%",
-            "a request to http://a/ took 1.5s, and max-answer-time is 1s",
-            "2 of 3 of web were healthy when the time for recovery was over",
+            "the fault did not affect any target",
+            "2 of 100 requests to http://a/ failed during the rounds (2%), exceeding max-failed 1%",
+            "a request to http://a/ took 1.5s, exceeding max-answer-time 1s",
+            "web had 2 of 3 healthy at the end of the recovery period",
         ]
     );
 }

@@ -1,4 +1,4 @@
-//! Accounts: the index of what each owner has. A change costs the same however many tasks there are.
+//! Per-owner resource accounting. The cost of an update is independent of the number of tasks.
 
 use super::{holds_resources, is_live};
 use crate::amounts::Amounts;
@@ -15,26 +15,26 @@ use std::sync::Arc;
 #[derive(Debug, Clone, Default)]
 pub struct Accounts {
     owned: Table<Account>,
-    /// What belongs to nobody has a share, too.
+    /// Account for unowned tasks, which also get a fair share.
     unowned: Account,
     quotas: Arc<BTreeMap<String, Quota>>,
 }
 
-/// What one owner has.
+/// One owner's resource usage.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Account {
     pub owner: String,
-    /// The number of its services and jobs.
+    /// Number of services and jobs.
     pub services: u64,
-    /// The cost of its tasks that have a node and have not ended.
+    /// Quota usage of the assigned, non-terminal tasks.
     pub held: Amounts,
-    /// The reservations of those among them that are meant to run.
+    /// Reservations of the assigned tasks that are meant to run.
     pub reserved: Amounts,
-    /// How many of them are attempts of each kind that reserve something, the least urgent first.
+    /// Counts of assigned job attempts with reservations, by category, lowest priority first.
     pub attempts: Arc<BTreeMap<Attempts, u64>>,
 }
 
-/// A kind of attempts of jobs.
+/// A category of job attempts that are equivalent for preemption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Attempts {
     pub priority: i32,
@@ -48,33 +48,33 @@ impl Keyed for Account {
     }
 }
 
-/// Whether a task may be stopped for an owner with a smaller share.
+/// Returns whether a task can be preempted for an owner with a smaller share.
 pub fn yields(task: &Task) -> bool {
     task.work.as_ref().is_some_and(|work| work.yields)
 }
 
 impl Accounts {
-    /// Whether any service or task has an owner.
+    /// Returns whether any service or task has an owner.
     pub(crate) fn are_used(&self) -> bool {
         !self.owned.is_empty()
     }
 
-    /// The account of an owner. The empty name stands for nobody.
+    /// Returns an owner's account. The empty name selects the account for unowned tasks.
     pub(crate) fn get(&self, owner: &str) -> Option<&Account> {
         if owner.is_empty() { Some(&self.unowned) } else { self.owned.get(owner).map(Arc::as_ref) }
     }
 
-    /// All accounts, with that of nobody.
+    /// Returns all accounts, including the one for unowned tasks.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Account> {
         self.owned.iter().map(Arc::as_ref).chain([&self.unowned])
     }
 
-    /// The quotas by their owners.
+    /// Returns the quotas by owner.
     pub(crate) fn quotas(&self) -> &BTreeMap<String, Quota> {
         &self.quotas
     }
 
-    /// The quota of an owner, or one without limits.
+    /// Returns an owner's quota, which is unlimited by default.
     pub(crate) fn quota(&self, owner: &str) -> Quota {
         self.quotas.get(owner).copied().unwrap_or_default()
     }
@@ -90,7 +90,7 @@ impl Accounts {
         }
     }
 
-    /// Adds a task (1) or takes it away (-1).
+    /// Adds a task to its owner's account if `sign` is 1, or subtracts it if `sign` is -1.
     pub(crate) fn task(&mut self, task: &Task, sign: i8) {
         let owner = &task.spec.owner;
         let is_plain =
@@ -115,7 +115,7 @@ impl Accounts {
         });
     }
 
-    /// Follows a change to a service.
+    /// Updates the service counts after a change to a service.
     pub(crate) fn service(&mut self, old: Option<&Service>, new: Option<&Service>) {
         let [old, new] = [old, new].map(|one| one.map_or("", |service| &service.spec.task_template.owner));
         for (owner, sign) in [(new, 1), (old, -1)] {
@@ -134,7 +134,7 @@ impl Accounts {
         }
     }
 
-    /// Forgets a resource if it is a quota.
+    /// Removes a resource from the index if it is a quota.
     pub(crate) fn remove_resource(&mut self, key: &ResourceKey) {
         if key.kind == Quota::KIND {
             Arc::make_mut(&mut self.quotas).remove(&key.name);

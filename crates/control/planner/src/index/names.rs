@@ -1,10 +1,10 @@
-//! Services by a name. A change costs the same among ten names as among a hundred thousand.
+//! Service lookup by name. The cost of an update is independent of the number of names.
 
 use crate::table::{Keyed, Table, TableBuilder};
 use gantry_model::id::ServiceId;
 use std::sync::Arc;
 
-/// Services by a name, without regard to its case.
+/// A case-insensitive multimap from names to services.
 #[derive(Debug, Clone, Default)]
 pub struct Names(Table<Entry>);
 
@@ -21,7 +21,7 @@ impl Keyed for Entry {
     }
 }
 
-/// The entries of new [`Names`].
+/// Bulk builder for [`Names`].
 #[derive(Default)]
 pub(super) struct NamesBuilder(TableBuilder<Entry>);
 
@@ -41,12 +41,12 @@ impl NamesBuilder {
 }
 
 impl Names {
-    /// The services under a name.
+    /// Returns the services indexed under `name`.
     pub fn get(&self, name: &str) -> &[ServiceId] {
         self.0.get(&name.to_ascii_lowercase()).map_or(&[], |entry| &entry.services)
     }
 
-    /// All names in lower case, with their services.
+    /// Iterates over the lowercased names and their services.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &[ServiceId])> {
         self.0.iter().map(|entry| (entry.name.as_str(), entry.services.as_slice()))
     }

@@ -1,4 +1,4 @@
-//! What follows from a user's request to a job.
+//! User actions on jobs: run, rerun, stop, pause and resume.
 
 use super::{Job, graph, stop};
 use crate::change::Change;
@@ -13,7 +13,13 @@ use gantry_model::service::Service;
 use jiff::Timestamp;
 use std::sync::Arc;
 
-/// The changes for a request, and the runs that it makes or stops. The next plan does the rest.
+/// Returns the changes for a job action and the runs that it creates or stops. The next planning pass handles
+/// their tasks.
+///
+/// # Errors
+///
+/// Fails if the job or run does not exist, the job's labels are invalid, the job cannot accept a new run, or
+/// a rerun finds nothing that failed.
 pub fn apply(
     state: &State,
     name: &str,
@@ -22,7 +28,7 @@ pub fn apply(
 ) -> Result<(Vec<Change>, Vec<RunId>), ValidationError> {
     let (service, spec) = find::job(state, name)?;
     let job = Job { service: &service, spec };
-    // No task is made here.
+    // No tasks are created here, so the seed does not matter.
     let mut ids = Ids::new([0; 32]);
     let mut draft = Draft::new(state, now, &mut ids);
     let record = job.record(state);
@@ -36,7 +42,7 @@ pub fn apply(
                 None => job.open(state),
             };
             runs.retain(|run| !run.state.has_ended());
-            runs.iter().for_each(|run| stop(&mut draft, run, "somebody has stopped it".to_owned()));
+            runs.iter().for_each(|run| stop(&mut draft, run, "stopped by a user".to_owned()));
             runs.iter().map(|run| run.id.clone()).collect()
         }
         JobAction::Pause | JobAction::Resume => {
@@ -59,7 +65,7 @@ pub fn apply(
     Ok((draft.finish().changes, runs))
 }
 
-/// Starts the run of a new job at once. With a node, its shards can run nowhere else.
+/// Starts a new job's run immediately. A non-empty `node` pins its shards to that node.
 pub(crate) fn run_once(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -73,7 +79,7 @@ pub(crate) fn run_once(
     Ok(())
 }
 
-/// Leaves out what was due before a pause, and has not started.
+/// Skips the runs that were due before a pause but have not started.
 fn skip_owed(draft: &mut Draft<'_>, job: &Job<'_>, next: Option<Timestamp>) {
     for run in job
         .open(&draft.state)
@@ -84,11 +90,7 @@ fn skip_owed(draft: &mut Draft<'_>, job: &Job<'_>, next: Option<Timestamp>) {
     }
     if let Some(due) = next.filter(|next| *next <= draft.now.timestamp()) {
         let run = job.new_run(draft, Cause::Schedule, due);
-        job.skip(
-            draft,
-            run,
-            "the job was paused before this time and the later ones had their turn".to_owned(),
-        );
+        job.skip(draft, run, "the job was paused before this and later overdue runs could start".to_owned());
     }
 }
 
@@ -105,7 +107,7 @@ fn request(
             (false, _) => format!("job stop {name}"),
         };
         return Err(ValidationError::Precondition(format!(
-            "job {name} can't run now: {reason} (see: gantry {hint})"
+            "cannot run job {name}: {reason} (see: gantry {hint})"
         )));
     }
     let run = shape(job.new_run(draft, Cause::Request, draft.now.timestamp()));
@@ -114,8 +116,13 @@ fn request(
     Ok(id)
 }
 
-/// Returns the runs that [`JobAction::RunFailed`] repeats: the topmost ones of a graph that have left their work undone.
-/// They may belong to other jobs than the named one.
+/// Returns the runs that [`JobAction::RunFailed`] repeats: the most upstream failed or stopped runs in the
+/// dependency graph. They may belong to downstream jobs.
+///
+/// # Errors
+///
+/// Fails if the job or run does not exist, or if neither the run nor any downstream run failed or was
+/// stopped.
 pub fn runs_to_repeat(
     state: &State,
     name: &str,
@@ -134,7 +141,8 @@ pub fn runs_to_repeat(
         .filter(|(_, run)| run.state.is_failure() || run.state == RunState::Stopped)
         .collect();
     if undone.is_empty() {
-        let reason = format!("nothing has failed of run {} of job {}, nor after it", top.number, top.job);
+        let reason =
+            format!("nothing failed in run {} of job {} or its downstream runs", top.number, top.job);
         return Err(ValidationError::Precondition(reason));
     }
     let is_topmost = |(job, run): &&(Job<'_>, Arc<Run>)| {
@@ -144,7 +152,7 @@ pub fn runs_to_repeat(
     Ok(undone.iter().filter(is_topmost).map(|(_, run)| Arc::clone(run)).collect())
 }
 
-/// Repeats these runs. Those below them follow as usual.
+/// Repeats these runs. Downstream jobs are triggered as usual.
 fn repeat(draft: &mut Draft<'_>, state: &State, runs: &[Arc<Run>]) -> Result<Vec<RunId>, ValidationError> {
     runs.iter()
         .filter_map(|old| Some((Job::from_service(state, state.service(&old.job_id)?)?, old)))
@@ -152,12 +160,12 @@ fn repeat(draft: &mut Draft<'_>, state: &State, runs: &[Arc<Run>]) -> Result<Vec
         .collect()
 }
 
-/// A new run for the same time, in which finished shards stay finished.
+/// Builds a rerun of `old` for the same scheduled time, skipping the shards that succeeded.
 fn again(job: &Job<'_>, old: &Run, new: Run) -> Run {
     let shard = |shard: &Shard| Shard {
         done_in: shard.done_in.or(shard.has_succeeded().then_some(old.number)),
         attempts: Vec::new(),
-        // A wrong one may have been the cause.
+        // Use the current parameter, since a wrong one may have caused the failure.
         parameter: job
             .spec
             .shards

@@ -1,4 +1,5 @@
-//! The runs that the clock asks for. The record of a job has its next time, so a job costs nothing until then.
+//! Creates scheduled runs. The job record stores the next scheduled time, so an idle job needs no work until
+//! then.
 
 use super::{Job, MAX_OPEN_RUNS};
 use crate::draft::Draft;
@@ -9,10 +10,11 @@ use gantry_model::service::Service;
 use jiff::{SignedDuration, Timestamp};
 use std::sync::Arc;
 
-/// A clock that goes back by more was wrong before, and the job does not wait for it. cron(8) has the same limit.
+/// A larger backward jump is treated as a clock correction, and scheduling resumes from the new time. Matches
+/// cron(8).
 pub(crate) const CLOCK_JUMP_THRESHOLD: SignedDuration = SignedDuration::from_hours(3);
 
-/// Why the labels of a job are not a valid timetable.
+/// An error in a job's schedule labels.
 #[derive(Debug, thiserror::Error)]
 pub enum TimetableError {
     /// The time zone does not exist.
@@ -23,7 +25,11 @@ pub enum TimetableError {
     Schedule(ScheduleError),
 }
 
-/// The times of a job. Intervals count from `origin`.
+/// Parses a job's timetable. Intervals are measured from `origin`.
+///
+/// # Errors
+///
+/// Fails if the time zone is unknown or the schedule is invalid.
 pub fn timetable(spec: &JobSpec, origin: Timestamp) -> Result<Timetable, TimetableError> {
     let zone = schedule::zone(&spec.zone).map_err(TimetableError::Zone)?;
     Timetable::parse(&spec.schedule, &zone, origin).map_err(TimetableError::Schedule)
@@ -31,7 +37,8 @@ pub fn timetable(spec: &JobSpec, origin: Timestamp) -> Result<Timetable, Timetab
 
 /// Returns the jobs whose next time could not be computed because their schedule or time zone does not parse.
 ///
-/// Schedules are not parsed with the other labels: the stored next time lets a manager start without parsing any.
+/// Schedules are not parsed with the other labels: the stored next time lets a manager start without parsing
+/// any.
 pub fn invalid_schedules(state: &State) -> impl Iterator<Item = (&Arc<Service>, String)> {
     state.jobs().iter().filter(|record| record.planned.is_none()).filter_map(|record| {
         let error = timetable(state.labels(&record.id).valid_job()?, record.until).err()?;
@@ -39,7 +46,7 @@ pub fn invalid_schedules(state: &State) -> impl Iterator<Item = (&Arc<Service>, 
     })
 }
 
-/// Makes the runs whose time has come, and notes the next time.
+/// Creates the runs that are due and records the next scheduled time.
 pub(super) fn follow_clock(draft: &mut Draft<'_>, job: &Job<'_>) {
     let (now, service) = (draft.now.timestamp(), job.service);
     let JobRecord { paused, mut until, mut reached, mut next, planned, .. } = job.record(&draft.state);
@@ -47,9 +54,9 @@ pub(super) fn follow_clock(draft: &mut Draft<'_>, job: &Job<'_>) {
     let was_wrong = until.duration_since(now) > CLOCK_JUMP_THRESHOLD;
     if is_due(next) || was_wrong || planned != Some(service.spec_since) {
         let origin = service.created_at.unwrap_or(draft.now).timestamp();
-        // This manager may lack a zone that another one had. Then the job is late, and is named so.
+        // This manager may lack a time zone that another one has. The job is then reported as late.
         let Ok(times) = timetable(&job.spec, origin) else {
-            // `invalid_schedules` finds the job by this.
+            // `invalid_schedules` looks for `planned: None`.
             return draft.put_job(JobRecord { planned: None, ..job.record(&draft.state) });
         };
         let changed = service.updated_at.unwrap_or(draft.now).timestamp().min(now);
@@ -59,7 +66,8 @@ pub(super) fn follow_clock(draft: &mut Draft<'_>, job: &Job<'_>) {
         if was_wrong {
             (reached, until) = (Some(until), now);
         } else if planned != Some(service.spec_since) {
-            // New times count from the change on, but a run that was due before it is not lost.
+            // A new schedule applies from the time of the change, but must not drop a run that was already
+            // due.
             let owed = next.map_or(changed, |next| next - SignedDuration::from_nanos(1));
             until = until.max(changed.min(owed));
         }
@@ -76,13 +84,13 @@ pub(super) fn follow_clock(draft: &mut Draft<'_>, job: &Job<'_>) {
             ..job.record(&draft.state)
         });
     }
-    // A time that is still due waits for the end of a run.
+    // An overdue time needs no wakeup, because it is waiting for a run to finish.
     if let Some(next) = next.filter(|next| *next > now) {
         draft.wake(next.into());
     }
 }
 
-/// Makes the runs after a time. Returns the last time that is dealt with.
+/// Creates the runs that became due after `until`, and returns the last scheduled time handled.
 fn make_runs(draft: &mut Draft<'_>, job: &Job<'_>, times: &Timetable, mut until: Timestamp) -> Timestamp {
     let now = draft.now.timestamp();
     let capacity = MAX_OPEN_RUNS.saturating_sub(job.busy(&draft.state).len());
@@ -93,18 +101,23 @@ fn make_runs(draft: &mut Draft<'_>, job: &Job<'_>, times: &Timetable, mut until:
         Missed::Last | Missed::Drop => too_late.max(last - SignedDuration::from_nanos(1)),
     };
     if let (Some(first), Some(end)) = (times.next(until), last_between(times, until, dropped)) {
-        // One record stands for all of them, however long the managers were away.
-        let more = if end == first { String::new() } else { format!(", nor the later ones up to {end:.0}") };
+        // Record all missed times as one run, however long the outage lasted.
+        let more = if end == first {
+            String::new()
+        } else {
+            format!(" (also applies to later runs up to {end:.0})")
+        };
         let reason = format!("the managers could not start it in time{more}");
         let run = job.new_run(draft, Cause::Schedule, first);
         if end == last || job.spec.missed != Missed::Last {
             job.end(draft, run, RunState::Missed, reason);
         } else {
-            job.skip(draft, run, format!("{reason}; the next run makes up for that"));
+            job.skip(draft, run, format!("{reason}; the next run will catch up"));
         }
         until = end;
     }
-    // Only a run that had started by a time is in its way. So runs that are made up for wait for each other.
+    // Only a run that started before the scheduled time counts as overlapping, so catch-up runs queue instead
+    // of being skipped.
     let busy_since = job.busy(&draft.state).iter().filter_map(|run| run.started_at).min();
     let obstacle = job.obstacle(&draft.state).zip(busy_since);
     let coming = std::iter::successors(times.next(until), |due| times.next(*due));
@@ -119,7 +132,8 @@ fn make_runs(draft: &mut Draft<'_>, job: &Job<'_>, times: &Timetable, mut until:
     until
 }
 
-/// The last time after one moment that is not after another. The span is halved, because it may hold millions of times.
+/// Returns the last scheduled time later than `after` and no later than `limit`. Uses bisection because the
+/// range can contain millions of times.
 fn last_between(times: &Timetable, after: Timestamp, mut limit: Timestamp) -> Option<Timestamp> {
     let within = |after, limit| times.next(after).filter(|next| *next <= limit);
     let mut last = within(after, limit)?;

@@ -1,7 +1,8 @@
-//! The graph of jobs: a follower runs when each of its leaders, the jobs in its `after`, has ended a run.
+//! Job dependencies. A downstream job (follower) runs once each upstream job (leader) in its `after` list has
+//! finished a run.
 //!
-//! The end of a run is noted in a blocked run of each follower, in the same batch. A follower whose conditions are not met is
-//! skipped, and that end is passed on like any other.
+//! A run's result is recorded, in the same batch, in a blocked run of each downstream job. If that run's
+//! conditions are not met, it is skipped, and the skip propagates like any other result.
 
 use super::Job;
 use crate::draft::Draft;
@@ -13,10 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a run looks whether the graph above it has come to rest.
+/// Interval at which a blocked run rechecks whether upstream jobs have finished.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The jobs that follow a job directly.
+/// Returns the jobs that depend directly on job `name`.
 pub fn followers(state: &State, name: &str) -> Vec<Arc<Service>> {
     let alike = state.indexes.followers.get(name).iter().filter_map(|id| state.service(id));
     alike.filter(|other| after(state, other).any(|leader| leader == name)).cloned().collect()
@@ -26,7 +27,7 @@ fn after<'s>(state: &'s State, service: &Service) -> impl Iterator<Item = &'s st
     state.labels(&service.id).dependencies().map(|leader| leader.job.as_str())
 }
 
-/// The names of all jobs above a job, each with one of its followers on the way there.
+/// Maps each transitive upstream job to the downstream job through which it was reached.
 pub(crate) fn leaders(state: &State, name: &str, spec: &JobSpec) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     let mut left: Vec<_> = spec.after.iter().map(|leader| (leader.job.clone(), name.to_owned())).collect();
@@ -45,7 +46,7 @@ pub(crate) fn leaders(state: &State, name: &str, spec: &JobSpec) -> BTreeMap<Str
     found
 }
 
-/// The names on a way from a job back to itself, if its leaders have one.
+/// Returns a dependency cycle through job `name`, if one exists.
 pub(crate) fn find_cycle<'n>(name: &'n str, leaders: &'n BTreeMap<String, String>) -> Option<Vec<&'n str>> {
     let mut way = vec![name, leaders.get(name)?];
     while let Some(last) = way.last().filter(|last| **last != name) {
@@ -55,7 +56,7 @@ pub(crate) fn find_cycle<'n>(name: &'n str, leaders: &'n BTreeMap<String, String
     Some(way)
 }
 
-/// A job and all jobs below it.
+/// Returns a job and all of its transitive downstream jobs.
 pub(super) fn with_all_followers(state: &State, service: &Arc<Service>) -> Vec<Arc<Service>> {
     let (mut all, mut seen) = (Vec::new(), BTreeSet::new());
     let mut left = vec![Arc::clone(service)];
@@ -68,23 +69,24 @@ pub(super) fn with_all_followers(state: &State, service: &Arc<Service>) -> Vec<A
     all
 }
 
-/// Whether a run belongs to the graph that began with another.
+/// Returns whether `run` is part of the chain of runs started by `origin`.
 pub(super) fn belongs(run: &Run, origin: &RunId) -> bool {
     run.origin.as_ref() == Some(origin) || run.needs.iter().any(|need| need.origin == *origin)
 }
 
-/// Notes the end of a run with the followers of its job.
+/// Records a finished run in each downstream job.
 pub(super) fn pass_on(draft: &mut Draft<'_>, ended: &Run) {
     let Some(origin) = &ended.origin else { return };
     for service in followers(&draft.state, &ended.job) {
         let Some(job) = Job::from_service(&draft.state, &service) else { continue };
         let runs = draft.state.runs_of(&service.id);
-        // With several leaders, the newest run of each counts. So one that runs more often piles nothing up.
+        // With several upstream jobs, only the newest run of each counts, so a more frequent one builds no
+        // backlog.
         let blocked = runs.iter().find(|run| run.state == RunState::Blocked && job.spec.after.len() > 1);
         let mut run = match blocked {
             Some(run) => Run::clone(run),
             None => {
-                // If the graph is repeated from where it has failed, the other leaders have done their part.
+                // When rerunning from a failure, reuse the results of the other upstream jobs.
                 let earlier = runs.iter().rev().find(|run| belongs(run, origin));
                 let needs = earlier.map(|run| run.needs.clone()).unwrap_or_default();
                 Run { state: RunState::Blocked, needs, ..job.new_run(draft, Cause::Dependency, ended.due) }
@@ -101,16 +103,17 @@ pub(super) fn pass_on(draft: &mut Draft<'_>, ended: &Run) {
     }
 }
 
-/// Lets a blocked run go on if all its leaders have ended.
+/// Unblocks a run once all of its upstream jobs have finished.
 pub(super) fn release(draft: &mut Draft<'_>, job: &Job<'_>, run: Run) {
     let need = |leader: &Dependency| run.needs.iter().find(|need| need.job == leader.job);
     let lacking = job.spec.after.iter().find(|leader| need(leader).is_none());
     if let Some(leader) = lacking.map(|leader| leader.job.clone()).or_else(|| still_running(draft, job, &run))
     {
-        return draft.put_run(Run { reason: format!("it waits for job {leader}"), ..run });
+        return draft.put_run(Run { reason: format!("waiting for job {leader}"), ..run });
     }
     let unmet = job.spec.after.iter().find_map(|leader| need(leader).filter(|need| !need.meets(leader.on)));
-    let unmet = unmet.map(|need| format!("run {} of job {} has ended as {}", need.run, need.job, need.state));
+    let unmet =
+        unmet.map(|need| format!("run {} of job {} finished with state {}", need.run, need.job, need.state));
     let paused = || job.record(&draft.state).paused.then(|| "the job is paused".to_owned());
     match (unmet.or_else(paused), job.obstacle(&draft.state)) {
         (Some(reason), _) => job.end(draft, run, RunState::Skipped, reason),
@@ -120,7 +123,8 @@ pub(super) fn release(draft: &mut Draft<'_>, job: &Job<'_>, run: Run) {
     }
 }
 
-/// A job above this one that still works for the same time. What is noted of that branch is from an earlier one.
+/// Returns an upstream job that is still running for the same scheduled time, which means that the recorded
+/// result of its branch is stale.
 fn still_running(draft: &mut Draft<'_>, job: &Job<'_>, run: &Run) -> Option<String> {
     if job.spec.after.len() < 2 {
         return None;
@@ -131,7 +135,7 @@ fn still_running(draft: &mut Draft<'_>, job: &Job<'_>, run: &Run) -> Option<Stri
         runs.iter().any(|other| !other.state.has_ended() && other.due == run.due)
     };
     let found = leaders(state, &run.job, &job.spec).into_keys().find(works)?;
-    // That job may be removed, and then nobody tells this one.
+    // Poll, because removing the upstream job would not notify this one.
     let step = POLL_INTERVAL.as_secs().cast_signed();
     let soon = jiff::Timestamp::from_second((draft.now.timestamp().as_second() / step + 1) * step);
     draft.wake(soon.ok()?.into());

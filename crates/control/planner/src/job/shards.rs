@@ -1,5 +1,5 @@
-//! The shards of a run. Each has at most one task at a time. A task that has ended becomes an attempt in the run's record, and
-//! is deleted in the same batch.
+//! Reconciles the shards of a run. Each shard has at most one task at a time. A finished task is recorded as
+//! an attempt and deleted in the same batch.
 
 use super::{Job, scheduler_of};
 use crate::constraint::Constraints;
@@ -19,29 +19,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pauses between retries stop growing here.
+/// Cap on the exponential retry backoff.
 const MAX_BACKOFF: Duration = Duration::from_secs(60 * 60);
-/// A shard of a run that has begun waits at least so long for a node, an image or a warm container, however short the deadline.
+/// Minimum time that a shard of a started run waits for a node, image or resident container, even if the
+/// deadline is shorter.
 const MIN_PENDING_TIMEOUT: Duration = Duration::from_secs(60 * 60);
-/// A shard that is interrupted so often has failed. Each attempt is a record in the store.
+/// Number of interruptions after which a shard fails. Bounds the attempt records in the store.
 const MAX_INTERRUPTIONS: usize = 100;
-/// So many characters of a task's error are kept.
+/// Maximum length of a stored task error, in characters.
 const MAX_REASON_LEN: usize = 500;
-const NO_HOST: &str = "none of its containers is ready and free";
+const NO_HOST: &str = "no resident container is ready and idle";
 
-/// The present tasks of a run, by their shards.
+/// Returns a run's current tasks by shard index.
 pub(super) fn tasks(state: &State, run: &Run) -> BTreeMap<usize, Arc<Task>> {
     let present = state.tasks_and_calls(&run.job_id).filter(|task| task.desired_state != TaskState::Remove);
     let shard = |task: &Task| Some(task.work.as_ref().filter(|work| work.run == run.number)?.shard);
     present.filter_map(|task| Some((shard(task)?, Arc::clone(task)))).collect()
 }
 
-/// Starts a run whose turn has come.
+/// Starts a queued run.
 pub(super) fn start(draft: &mut Draft<'_>, job: &Job<'_>, run: Run) {
     advance(draft, job, Run { state: RunState::Running, started_at: Some(draft.now.timestamp()), ..run });
 }
 
-/// Records what has ended, starts what is next, and ends the run if nothing is.
+/// Records finished attempts, starts new ones, and finishes the run when no work remains.
 pub(super) fn advance(draft: &mut Draft<'_>, job: &Job<'_>, mut run: Run) {
     let Ok(constraints) = Constraints::parse(&job.service.spec.task_template.placement.constraints) else {
         return;
@@ -64,7 +65,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, job: &Job<'_>, mut run: Run) {
     going.conclude();
 }
 
-/// A run on its way through one plan.
+/// State for reconciling one run in a planning pass.
 struct RunReconciler<'g, 'p> {
     draft: &'g mut Draft<'p>,
     job: &'g Job<'g>,
@@ -74,7 +75,7 @@ struct RunReconciler<'g, 'p> {
 }
 
 impl RunReconciler<'_, '_> {
-    /// Stops the task of a shard if it must not go on. Returns its attempt if that is over.
+    /// Stops a shard's task if it must not continue. Returns the attempt once it is over.
     fn watch(&mut self, number: usize, task: &Task) -> Option<Attempt> {
         let spec = &self.job.spec;
         let fitness = fitness(self.draft, task, &self.constraints);
@@ -86,12 +87,12 @@ impl RunReconciler<'_, '_> {
             self.run.shards.get_mut(number)?.verdict = self.verdict(task);
         }
         let has_failed = self.run.shards.get(number)?.verdict.is_some();
-        // Nobody will report these ends. A singleton is waited for until its lease has run out.
+        // No agent will report these tasks as exited. A singleton must wait for its lease to expire.
         if fitness == Fitness::Lost && !task.spec.singleton || has_failed && !is_placed(task) {
             self.draft.desire(task, TaskState::Remove);
             return Some(self.ended(number, task, fitness));
         }
-        // What can't go on elsewhere may finish on a drained node.
+        // A task that cannot fail over is allowed to finish on a drained node.
         let moves = fitness == Fitness::Unwanted && spec.failover && !spec.each_node && task.call().is_none();
         let is_in_vain = !is_placed(task)
             && (task.spec_version != self.job.service.spec_version || self.is_out(&task.node_id));
@@ -101,25 +102,27 @@ impl RunReconciler<'_, '_> {
         None
     }
 
-    /// Why a task has failed although it has not ended.
+    /// Returns the failure reason if an unfinished task has timed out.
     fn verdict(&mut self, task: &Task) -> Option<String> {
         let timeout = self.job.spec.timeout;
         if task.running_at.is_some() {
             let is_late = !timeout.is_zero() && self.draft.passed(task.running_at, timeout);
-            return is_late.then(|| format!("it took longer than {}", duration::format(timeout)));
+            return is_late.then(|| format!("timed out after {}", duration::format(timeout)));
         }
-        let reason = if is_placed(task) { "its node has not got it ready" } else { &task.status.err };
+        let reason = if is_placed(task) { "its node did not finish preparing it" } else { &task.status.err };
         self.given_up(task.created_at, reason)
     }
 
-    /// Why a shard has failed that waits since a time, if that is too long. A run that has not begun is missed instead.
+    /// Returns the failure reason if a shard has been pending for too long. A run that never started is
+    /// marked as missed instead.
     fn given_up(&mut self, since: Option<Time>, reason: &str) -> Option<String> {
         let limit = self.job.spec.deadline.max(MIN_PENDING_TIMEOUT);
         (self.has_begun && self.draft.passed(since, limit))
-            .then(|| format!("it did not start within {}: {reason}", duration::format(limit)))
+            .then(|| format!("did not start within {}: {reason}", duration::format(limit)))
     }
 
-    /// The attempt of a task that has ended, or is given up. If the managers have ended it, they know the reason.
+    /// Builds the attempt record for a finished or abandoned task, including the reason if the managers
+    /// stopped it.
     fn ended(&mut self, number: usize, task: &Task, fitness: Fitness) -> Attempt {
         let mut attempt = attempt(&self.draft.state, task);
         attempt.ended_at.get_or_insert(self.draft.now.timestamp());
@@ -127,21 +130,21 @@ impl RunReconciler<'_, '_> {
         let reason = match (task.status.state, verdict) {
             (TaskState::Complete | TaskState::Failed | TaskState::Rejected, _) => return attempt,
             (_, Some(reason)) => return Attempt { state: AttemptState::Failed, reason, ..attempt },
-            (state, None) if !state.is_terminal() => "its node does not answer",
+            (state, None) if !state.is_terminal() => "its node is not responding",
             _ if !attempt.reason.is_empty() => return attempt,
             _ if self.run.state == RunState::Stopping => &self.run.reason,
             _ if fitness == Fitness::Fit && task.spec.reserved().is_some() => {
                 match self.draft.state.indexes.accounts.are_used() {
-                    true => "a more urgent job or another owner needed its room",
-                    false => "a more urgent job needed its room",
+                    true => "preempted by a higher-priority job or another owner",
+                    false => "preempted by a higher-priority job",
                 }
             }
-            _ => "it had to leave its node",
+            _ => "evicted from its node",
         };
         Attempt { state: AttemptState::Interrupted, reason: reason.to_owned(), ..attempt }
     }
 
-    /// Whether a shard is bound to a node on which nothing can start.
+    /// Returns whether a shard is pinned to a node that is ineligible or lost.
     fn is_out(&mut self, node: &NodeId) -> bool {
         let known = self.draft.state.node(node);
         let is_closed = known
@@ -149,7 +152,7 @@ impl RunReconciler<'_, '_> {
         !node.is_empty() && (is_closed || is_lost(self.draft, node))
     }
 
-    /// Gives a task to the shards that need one, as far as the job allows.
+    /// Creates tasks for the shards that need one, up to the job's parallelism.
     fn fill(&mut self) {
         if self.run.shards.is_empty() {
             self.run.shards = self.dealt();
@@ -208,7 +211,7 @@ impl RunReconciler<'_, '_> {
         shards
     }
 
-    /// The warm containers of a resident job that have nothing to do.
+    /// Returns a resident job's idle containers.
     fn free_hosts(&self) -> Vec<Arc<Task>> {
         let state = &self.draft.state;
         let all = || state.tasks_and_calls(&self.run.job_id);
@@ -245,7 +248,7 @@ impl RunReconciler<'_, '_> {
             work: Some(Box::new(work)),
             ..new_task(self.draft, self.job.service)
         };
-        // The node needs none of the settings, and the address of a web hook may be secret.
+        // Nodes do not need the job settings, and the webhook URL may be secret.
         task.service_labels.retain(|key, _| !key.starts_with(gantry_model::job::PREFIX));
         if let Some(host) = host {
             task.spec = TaskSpec { singleton: host.spec.singleton, ..TaskSpec::default() }.into();
@@ -257,7 +260,7 @@ impl RunReconciler<'_, '_> {
         self.draft.put_work(task);
     }
 
-    /// Writes the run, as ended if it is.
+    /// Stores the run, marking it finished if no work remains.
     fn conclude(self) {
         let Self { draft, job, run, .. } = self;
         let present = tasks(&draft.state, &run);
@@ -280,24 +283,24 @@ impl RunReconciler<'_, '_> {
     }
 }
 
-/// Whether a shard of a run has or had a node.
+/// Returns whether any of a run's shards has been scheduled.
 pub(super) fn has_begun(state: &State, run: &Run) -> bool {
     run.attempts().next().is_some() || tasks(state, run).values().any(|task| is_placed(task))
 }
 
-/// What a run waits for whose turn has come, if nothing of it has a node.
+/// Returns why a started run has no task on a node, unless it is waiting to retry.
 pub(super) fn pending_reason(state: &State, run: &Run) -> Option<String> {
     let present = tasks(state, run);
     match present.values().next() {
         _ if present.values().any(|task| is_placed(task)) => None,
         Some(task) => Some(task.status.err.clone()),
-        None if run.shards.is_empty() => Some("no node is suitable".to_owned()),
+        None if run.shards.is_empty() => Some("no suitable node".to_owned()),
         None if retry(state, run).is_some() => None,
         None => Some(format!("{NO_HOST} (see: gantry service ps {})", run.job)),
     }
 }
 
-/// Says when a run goes on that only waits for a retry.
+/// Returns the last error and next retry time of a run that is only waiting to retry.
 pub(super) fn retry(state: &State, run: &Run) -> Option<String> {
     let job = Job::from_service(state, state.service(&run.job_id).filter(|_| tasks(state, run).is_empty())?)?;
     let pauses = run.shards.iter().filter_map(|shard| {
@@ -305,10 +308,10 @@ pub(super) fn retry(state: &State, run: &Run) -> Option<String> {
             (shard.attempts.last()?, pause(&job.spec, shard).filter(|pause| !pause.is_zero())?);
         Some((Time::from(last.ended_at?).after(pause).timestamp(), &last.reason))
     });
-    pauses.min().map(|(time, reason)| format!("{reason}; it is tried again at {time:.0}"))
+    pauses.min().map(|(time, reason)| format!("{reason}; retrying at {time:.0}"))
 }
 
-/// The pause between a shard's last attempt and its next; `None` if there is no next.
+/// Returns the backoff before a shard's next attempt, or `None` if there will be none.
 fn pause(spec: &JobSpec, shard: &Shard) -> Option<Duration> {
     let is_excused = |attempt: &Attempt| attempt.state == AttemptState::Interrupted && spec.failover;
     let excused = shard.attempts.iter().filter(|attempt| is_excused(attempt)).count();
@@ -322,7 +325,7 @@ fn pause(spec: &JobSpec, shard: &Shard) -> Option<Duration> {
     Some(spec.backoff.saturating_mul(1 << (failed - 1).min(31)).min(MAX_BACKOFF.max(spec.backoff)))
 }
 
-/// Why a run has failed whose shards have all ended.
+/// Returns the failure reason of a finished run, or `None` if all shards succeeded.
 fn failure(run: &Run) -> Option<String> {
     let mut failed = run.shards.iter().filter(|shard| !shard.has_succeeded());
     let first = failed.next()?;
@@ -334,7 +337,7 @@ fn failure(run: &Run) -> Option<String> {
     })
 }
 
-/// What a task says of itself, as an attempt.
+/// Converts a task's status to an attempt record.
 pub(super) fn attempt(state: &State, task: &Task) -> Attempt {
     let status = &task.status;
     let code =
@@ -347,7 +350,7 @@ pub(super) fn attempt(state: &State, task: &Task) -> Attempt {
         _ => (AttemptState::Pending, None),
     };
     let node_id = if is_placed(task) { task.node_id.clone() } else { NodeId::default() };
-    // The report of a short program's end may be the first one.
+    // A short-lived process may exit without ever being reported as running.
     let started_at = task.running_at.or(task.ended_at.filter(|_| exit_code.is_some()));
     Attempt {
         task_id: task.id.clone(),

@@ -1,4 +1,4 @@
-//! Jobs and runs as clients see them, and what is wrong with them.
+//! API representations of jobs and runs, and detection of job problems.
 
 use super::{Job, graph, scheduler_of, shards};
 use crate::state::State;
@@ -15,16 +15,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A job is failing after so many failures in a row.
+/// Number of consecutive failures after which a job is reported as failing.
 const FAILING_THRESHOLD: u64 = 3;
 /// A run is late if it has not started after this time.
 const LATE_AFTER: SignedDuration = SignedDuration::from_secs(30);
-/// A run is stuck if it takes so many times as long as the longest one that has succeeded, and `LATE_AFTER` more.
+/// A run is stuck once it exceeds this multiple of the longest successful run, plus `LATE_AFTER`.
 const STUCK_FACTOR: i32 = 5;
-/// The same limit for a job that has never succeeded.
+/// Time after which a run is stuck if the job has never succeeded.
 const DEFAULT_STUCK_AFTER: SignedDuration = SignedDuration::from_hours(24);
 
-/// A run with its present attempts, and with what it waits for.
+/// Returns a run with its in-progress attempts and pending reason filled in.
 pub fn run_view(state: &State, run: &Run) -> Run {
     let mut shown = run.clone();
     for (number, task) in shards::tasks(state, run) {
@@ -39,7 +39,7 @@ pub fn run_view(state: &State, run: &Run) -> Run {
     Run { state: seen_state(state, run), ..shown }
 }
 
-/// For people, a run waits until something of it has a node.
+/// Returns the state shown to users, in which a run is waiting until a shard has been scheduled.
 fn seen_state(state: &State, run: &Run) -> RunState {
     if run.state == RunState::Running && !shards::has_begun(state, run) {
         RunState::Waiting
@@ -50,14 +50,14 @@ fn seen_state(state: &State, run: &Run) -> RunState {
 
 fn pending_reason(state: &State, run: &Run) -> Option<String> {
     match run.state {
-        RunState::Waiting => Some("it waits for its turn".to_owned()),
+        RunState::Waiting => Some("queued behind an earlier run".to_owned()),
         RunState::Running => shards::pending_reason(state, run),
         _ => None,
     }
 }
 
-/// The tasks of a run that may have a log, with what a node needs to find it. The store no longer has those that have ended.
-/// Without names, all shards count.
+/// Returns stub tasks from which nodes can locate a run's logs, since finished tasks are no longer stored.
+/// Empty `names` selects all shards.
 pub fn logged(state: &State, run: &Run, names: &[String]) -> Vec<Task> {
     let shards = run_view(state, run)
         .shards
@@ -79,7 +79,7 @@ pub fn logged(state: &State, run: &Run, names: &[String]) -> Vec<Task> {
     shards.flat_map(|shard| shard.attempts).filter(has_begun).map(task).collect()
 }
 
-/// The runs of a job and of the jobs below it that have the same origin as this one, the oldest first.
+/// Returns the runs of a job and its downstream jobs that share an origin with `run`, oldest first.
 pub fn related(state: &State, service: &Arc<Service>, run: &Arc<Run>) -> Vec<Arc<Run>> {
     let Some(origin) = &run.origin else { return vec![Arc::clone(run)] };
     let all =
@@ -89,7 +89,7 @@ pub fn related(state: &State, service: &Arc<Service>, run: &Arc<Run>) -> Vec<Arc
     runs
 }
 
-/// A service as a job; `None` if it is none.
+/// Returns a job's API summary, or `None` if the service is not a valid job.
 pub fn summary(state: &State, service: &Service, now: Timestamp) -> Option<model::Job> {
     let job = Job::from_service(state, service)?;
     let (record, runs) = (job.record(state), state.runs_of(&service.id));
@@ -113,7 +113,7 @@ pub fn summary(state: &State, service: &Service, now: Timestamp) -> Option<model
     })
 }
 
-/// The names of the jobs with which something is wrong. Jobs that rest are not read.
+/// Returns the name and problem of each failing, stuck or late job, without loading idle jobs.
 pub fn problems(state: &State, now: Timestamp) -> Vec<(String, JobProblem)> {
     let odd = state
         .jobs()
@@ -131,7 +131,8 @@ pub fn problems(state: &State, now: Timestamp) -> Vec<(String, JobProblem)> {
     jobs.filter_map(named).collect()
 }
 
-/// Returns the last failed run of each active job that has not succeeded since, unless the job counts as failing.
+/// Returns the last failed run of each active job that has not succeeded since, unless the job counts as
+/// failing.
 pub fn failed_runs(state: &State) -> Vec<Arc<Run>> {
     let records = state
         .jobs()
@@ -148,7 +149,7 @@ pub fn failed_runs(state: &State) -> Vec<Arc<Run>> {
     runs.collect()
 }
 
-/// Whether no job has this name.
+/// Returns whether no job has this name.
 pub fn is_absent(state: &State, name: &str) -> bool {
     !state.service_named(name).is_some_and(|service| is_job(&service.spec))
 }
@@ -157,7 +158,7 @@ fn overdue(record: &JobRecord, now: Timestamp) -> Option<Timestamp> {
     record.next.filter(|next| now.duration_since(*next) > LATE_AFTER)
 }
 
-/// The worst that is wrong with a job.
+/// Returns a job's most severe problem, if any.
 fn problem(state: &State, job: &Job<'_>, runs: &[Arc<Run>], now: Timestamp) -> Option<JobProblem> {
     let record = job.record(state);
     let since = |time: Timestamp| format_span(now.duration_since(time));
@@ -167,14 +168,14 @@ fn problem(state: &State, job: &Job<'_>, runs: &[Arc<Run>], now: Timestamp) -> O
         format!("its last {} runs have failed{}", record.failures, last.unwrap_or_default())
     });
     let absent = job.spec.after.iter().find(|leader| is_absent(state, &leader.job));
-    let absent = absent.map(|leader| format!("it follows job {}, which does not exist", leader.job));
+    let absent = absent.map(|leader| format!("it depends on job {}, which does not exist", leader.job));
     let mut old = runs.iter().filter(|run| now.duration_since(run.ready_at) > LATE_AFTER);
     let waiting = old.find_map(|run| {
         let reason = pending_reason(state, run).filter(|reason| !reason.is_empty())?;
         Some(format!("run {} was due {} ago: {reason}", run.number, since(run.ready_at)))
     });
     let unmade = overdue(&record, now)
-        .map(|next| format!("a run was due {} ago, and no leader has made it", since(next)));
+        .map(|next| format!("a run was due {} ago, but no leader has created it", since(next)));
     let found = [
         (JobProblemKind::Failing, failing),
         (JobProblemKind::Stuck, absent.or_else(|| stuck(state, runs, now))),
@@ -189,9 +190,8 @@ fn stuck(state: &State, runs: &[Arc<Run>], now: Timestamp) -> Option<String> {
     let limit = usual.map_or(DEFAULT_STUCK_AFTER, |usual| usual * STUCK_FACTOR + LATE_AFTER);
     let works = |run: &Run| pending_reason(state, run).is_none() && shards::retry(state, run).is_none();
     let run = runs.iter().find(|run| !run.state.has_ended() && took(run) > Some(limit) && works(run))?;
-    let usual = usual
-        .map(|usual| format!(", and earlier ones took {} at most", format_span(usual)))
-        .unwrap_or_default();
+    let usual =
+        usual.map(|usual| format!("; earlier runs took at most {}", format_span(usual))).unwrap_or_default();
     Some(format!("run {} has taken {} so far{usual}", run.number, format_span(took(run)?)))
 }
 

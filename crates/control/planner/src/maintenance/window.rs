@@ -1,4 +1,4 @@
-//! A window: which nodes it is for, and when.
+//! The maintenance window resource: a node selector and a schedule.
 
 use crate::constraint::Constraints;
 use crate::schedule::{self, Timetable};
@@ -12,25 +12,25 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 const KEYS: [&str; 7] = ["schedule", "zone", "duration", "drain", "pause", "nodes", "constraint"];
-/// How long the drain and the pause before it take, unless the window says otherwise.
+/// Default length of the pause phase and of the drain phase.
 const DEFAULT_LEAD_TIME: Duration = Duration::from_mins(10);
-/// The longest duration of a setting.
+/// Maximum value of a duration setting.
 const MAX_DURATION: Duration = Duration::from_hours(366 * 24);
 
 /// A maintenance window.
 #[derive(Debug, Clone)]
 pub struct Window {
-    /// Its name.
+    /// The window's resource name.
     pub name: String,
-    /// Its settings as they were written.
+    /// The settings as submitted.
     pub settings: Settings,
     starts: Timetable,
     duration: Duration,
     /// How long before the start the nodes are drained.
     drain: Duration,
-    /// How long before that they get no new tasks.
+    /// How long before the drain the nodes stop accepting new tasks.
     pause: Duration,
-    /// Ids or host names. Without any, the constraints alone choose.
+    /// Node IDs or hostnames. If empty, only the constraints select nodes.
     nodes: BTreeSet<String>,
     constraints: Constraints,
 }
@@ -45,12 +45,12 @@ impl Resource for Window {
 
     fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError> {
         let (name, settings): (_, Settings) = (metadata.name.clone(), from_value(spec)?);
-        // Intervals count from the creation.
+        // Intervals are measured from the creation time.
         let origin = metadata.created_at.map_or(Timestamp::UNIX_EPOCH, |time| time.timestamp());
         let refuse = |key: &str, reason: &str| FieldError::new(key, reason);
         team::check_name(&name).map_err(|reason| FieldError::new("name", reason))?;
         if let Some(key) = settings.keys().find(|key| !KEYS.contains(&key.as_str())) {
-            return Err(refuse(key, &format!("there is no such setting, only {}", KEYS.join(", "))));
+            return Err(refuse(key, &format!("unknown setting, expected one of {}", KEYS.join(", "))));
         }
         let text = |key: &str| settings.get(key).map(|text| text.trim()).filter(|text| !text.is_empty());
         let list =
@@ -64,17 +64,17 @@ impl Resource for Window {
         };
         let zone = schedule::zone(text("zone").unwrap_or("UTC"))
             .map_err(|reason| FieldError::new("zone", reason))?;
-        let starts = text("schedule").ok_or_else(|| refuse("schedule", "it is missing"))?;
+        let starts = text("schedule").ok_or_else(|| refuse("schedule", "a value is required"))?;
         let starts =
             Timetable::parse(starts, &zone, origin).map_err(|reason| FieldError::new("schedule", reason))?;
         let constraints = Constraints::parse(&list("constraint").collect::<Vec<_>>())
             .map_err(|reason| refuse("constraint", &reason.to_string()))?;
         let nodes: BTreeSet<String> = list("nodes").collect();
         if nodes.contains("") || nodes.is_empty() && constraints.is_empty() {
-            return Err(refuse("nodes", "expected their names, or a constraint"));
+            return Err(refuse("nodes", "expected node names or a constraint"));
         }
-        let duration =
-            span("duration", Duration::from_secs(1))?.ok_or_else(|| refuse("duration", "it is missing"))?;
+        let duration = span("duration", Duration::from_secs(1))?
+            .ok_or_else(|| refuse("duration", "a value is required"))?;
         let drain = span("drain", Duration::ZERO)?.unwrap_or(DEFAULT_LEAD_TIME);
         let pause = span("pause", Duration::ZERO)?.unwrap_or(DEFAULT_LEAD_TIME);
         Ok(Self { name, settings, starts, duration, drain, pause, nodes, constraints })
@@ -82,19 +82,20 @@ impl Resource for Window {
 }
 
 impl Window {
-    /// Whether it is for this node.
+    /// Returns whether the window applies to `node`.
     pub fn covers(&self, node: &Node) -> bool {
         (self.nodes.is_empty() || names(node).any(|name| self.nodes.contains(name)))
             && self.constraints.met_by(node)
     }
 
-    /// A name in its list that no node has.
+    /// Returns a listed node name that matches no node, if any.
     pub fn unknown_node(&self, state: &State) -> Option<&str> {
         let known: BTreeSet<&str> = state.nodes().iter().flat_map(|node| names(node)).collect();
         self.nodes.iter().map(String::as_str).find(|name| !known.contains(name))
     }
 
-    /// Its present or next time with what that means for nodes now, and when this changes. `None`: all its times are past.
+    /// Returns the phase of the current or next occurrence and the time at which that phase ends. Returns
+    /// `None` if all occurrences are in the past.
     pub fn phase(&self, now: Timestamp) -> Option<(Maintenance, Timestamp)> {
         let start = self.starts.next(now.checked_sub(self.duration).ok()?)?;
         let (drained, end) = (start.checked_sub(self.drain).ok()?, start.checked_add(self.duration).ok()?);
@@ -105,7 +106,7 @@ impl Window {
         Some((Maintenance { window: self.name.clone(), availability, start, end }, until))
     }
 
-    /// Whether its next time ends only when the one after it already acts on the nodes.
+    /// Returns whether the next occurrence runs into the one after it, so that the nodes never become active.
     pub fn never_ends(&self, now: Timestamp) -> bool {
         let following = self.phase(now).and_then(|(next, _)| self.phase(next.end));
         following.is_some_and(|(following, _)| following.availability != Availability::Active)

@@ -1,4 +1,4 @@
-//! The room that is free for an owner. Tasks that were accepted and wait for the next plan have theirs already.
+//! Capacity available to an owner. Accepted tasks count as using capacity even before they are scheduled.
 
 use crate::amounts::Amounts;
 use crate::eligibility::is_open;
@@ -10,13 +10,13 @@ use gantry_model::task::Task;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// What an owner can have now.
+/// The node capacity and quota currently available to an owner.
 pub struct Capacity<'s> {
     state: &'s State,
     owner: &'s str,
-    /// What waiting tasks ask of the one node that they can have.
+    /// Reservations of accepted but unscheduled tasks, by the node they are pinned to.
     coming: HashMap<&'s NodeId, Amounts>,
-    /// What counts in the owner's quota.
+    /// The owner's quota usage.
     pub used: Amounts,
 }
 
@@ -34,7 +34,7 @@ impl<'s> Capacity<'s> {
         Self { state, owner, coming, used }
     }
 
-    /// What is free on a node; `None` if it takes no task of the owner.
+    /// Returns a node's free capacity, or `None` if it does not accept the owner's tasks.
     pub fn on(&self, node: &Node) -> Option<Amounts> {
         let load = self.state.load_of(&node.id).map(|load| Amounts::new(load.nano_cpus, load.memory_bytes));
         let taken = load.unwrap_or_default() + self.coming.get(&node.id).copied().unwrap_or_default();
@@ -42,7 +42,7 @@ impl<'s> Capacity<'s> {
         (is_open(node) && is_allowed).then(|| Amounts::of_node(node) - taken)
     }
 
-    /// What the quota leaves. Each task is a job, so nothing is left without room for another service.
+    /// Returns the remaining quota. It is zero once the service limit is reached, because each task is a job.
     pub fn allowed(&self) -> Amounts {
         let accounts = &self.state.indexes.accounts;
         let (quota, has) =

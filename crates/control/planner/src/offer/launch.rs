@@ -1,4 +1,4 @@
-//! A launch: the leader checks the tasks of a scheduler against the present state, and takes all of them or none.
+//! Validates an external scheduler's tasks against the current state and accepts them atomically.
 
 use super::capacity::Capacity;
 use super::{check_names, job_name};
@@ -19,27 +19,32 @@ use gantry_model::team::{OWNER_LABEL, SCHEDULER_LABEL};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The most tasks of one launch. They are one entry of the log.
+/// Maximum number of tasks per launch, since they share one log entry.
 const MAX_TASKS: usize = 100;
-/// A task is lost if somebody else has got its room, and none comes free on its node within this time.
+/// Time after which a task is reported lost if its offered capacity was taken and none frees up on the node.
 const DEADLINE: &str = "20s";
-/// How long the end of a task waits for its scheduler.
+/// Time for which a finished task's result stays available to its scheduler.
 const RETENTION: &str = "24h";
 
-/// The tasks that a scheduler wants to run.
+/// An external scheduler's request to launch tasks.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Launch {
     /// The name of the scheduler.
     pub scheduler: String,
-    /// To whom the tasks belong; may be empty.
+    /// Owner of the tasks, or empty for none.
     pub owner: String,
-    /// The node of the offer. Without one, the tasks wait for their owner's turn on any node.
+    /// Node of the accepted offer. With `None`, the tasks are queued for any node under fair sharing.
     pub node: Option<NodeId>,
-    /// Their names, labels and templates.
+    /// Name, labels and template of each task.
     pub tasks: Vec<ServiceSpec>,
 }
 
-/// The changes that make a job and its run for each task.
+/// Returns the changes that create a job and a run for each task.
+///
+/// # Errors
+///
+/// Fails if a name or task spec is invalid, the task count is not between 1 and 100, the node is unknown or
+/// unsuitable, or the tasks exceed its free capacity or the owner's quota.
 pub fn launch(
     state: &State,
     wanted: &Launch,
@@ -48,7 +53,7 @@ pub fn launch(
 ) -> Result<Vec<Change>, ValidationError> {
     check_names(&wanted.scheduler, &wanted.owner).or_else(error::spec)?;
     if !(1..=MAX_TASKS).contains(&wanted.tasks.len()) {
-        return error::spec(format!("expected from 1 to {MAX_TASKS} tasks"));
+        return error::spec(format!("expected between 1 and {MAX_TASKS} tasks"));
     }
     let node = wanted.node.as_ref().map(|id| find::node(state, id.as_str())).transpose()?;
     let mut draft = Draft::new(state, now, ids);
@@ -64,7 +69,7 @@ pub fn launch(
             if let Some(reason) = scheduler::why_not(&draft.state, &probe, node) {
                 let host = &node.description.hostname;
                 return Err(ValidationError::Precondition(format!(
-                    "task {} can't run on {host}: {reason}",
+                    "task {} cannot run on {host}: {reason}",
                     task.name
                 )));
             }
@@ -77,7 +82,7 @@ pub fn launch(
     }
 }
 
-/// Why the tasks do not fit together, into the node or into the quota.
+/// Returns an error message if the tasks together exceed the node's free capacity or the quota.
 fn shortage(state: &State, owner: &str, node: &Node, capacity: Amounts, cost: Amounts) -> Option<String> {
     let has = Capacity::new(state, owner);
     let free = has.on(node).unwrap_or_default();
@@ -87,28 +92,30 @@ fn shortage(state: &State, owner: &str, node: &Node, capacity: Amounts, cost: Am
         let [free, capacity] =
             [free[resource].max(0), capacity[resource]].map(|amount| resource.show(amount));
         let (host, key) = (&node.description.hostname, resource.key());
-        return Some(format!("the free {key} of {host} is {free}, and the tasks ask for {capacity}"));
+        return Some(format!("insufficient {key} on {host}: {free} free, {capacity} requested"));
     }
     let (resource, limit) =
         state.indexes.accounts.quota(owner).exceeded(has.used, Amounts::default(), cost)?;
     let [limit, cost, used] = [limit, cost[resource], has.used[resource]].map(|amount| resource.show(amount));
     Some(format!(
-        "the quota of {owner} for {} is {limit}: the tasks ask for {cost}, and others hold {used}",
+        "quota of {owner} exceeded: {} limit is {limit}, with {cost} requested and {used} in use",
         resource.key()
     ))
 }
 
 impl Launch {
-    /// The job that stands for a task. It has one attempt, because the scheduler decides what follows a failure.
+    /// Builds the job spec for a task. It allows one attempt, because the scheduler handles failures.
     fn job(&self, task: &ServiceSpec) -> Result<ServiceSpec, ValidationError> {
         let refuse = |reason: &str| error::spec(format!("task {:?}: {reason}", task.name));
         let is_ours =
             |key: &str| key.starts_with("gantry.") && !["gantry.job.timeout", "gantry.class"].contains(&key);
         if let Some((key, _)) = all_labels(task).find(|(key, _)| is_ours(key)) {
-            return refuse(&format!("label {key}: a task can only have gantry.job.timeout and gantry.class"));
+            return refuse(&format!(
+                "label {key} is not allowed: only gantry.job.timeout and gantry.class are supported"
+            ));
         }
         if task.name.is_empty() {
-            return refuse("it needs a name");
+            return refuse("a name is required");
         }
         let (name, mode) = (job_name(&self.scheduler, &task.name), ServiceMode::Replicated { replicas: 1 });
         let mut spec = ServiceSpec { name, mode, ..task.clone() };
@@ -116,7 +123,7 @@ impl Launch {
         let Some(reserved) =
             resources.reservations.as_ref().filter(|has| has.nano_cpus > 0 || has.memory_bytes > 0)
         else {
-            return refuse("it must reserve processors or memory in TaskTemplate.Resources.Reservations");
+            return refuse("a CPU or memory reservation is required in TaskTemplate.Resources.Reservations");
         };
         let limits = resources.limits.get_or_insert_default();
         for (limit, reserved) in

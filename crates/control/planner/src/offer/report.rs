@@ -1,4 +1,4 @@
-//! A report: what a scheduler hears of one of its tasks. It follows from the run of the task's job.
+//! Task status reports for external schedulers, derived from the run of each task's job.
 //!
 //! ```text
 //! pending ─► starting ─► running ─► finished | failed | killed | lost
@@ -13,7 +13,7 @@ use gantry_model::offer::{Progress, Report};
 use gantry_model::service::Service;
 use std::sync::Arc;
 
-/// The report about a service, if that stands for a task of this scheduler.
+/// Returns the task report for `service`, or `None` if it does not belong to `scheduler`.
 pub(super) fn report(state: &State, scheduler: &str, service: &Service) -> Option<Report> {
     let job = &service.spec.name;
     let name =
@@ -28,14 +28,14 @@ pub(super) fn report(state: &State, scheduler: &str, service: &Service) -> Optio
         (run, _) if run.has_ended() => Progress::Lost,
         _ if node_id.is_empty() => Progress::Pending,
         (_, AttemptState::Pending) => Progress::Starting,
-        // The task has ended, but the next plan says how.
+        // An exited task stays `Running` until the next plan records its outcome.
         _ => Progress::Running,
     };
     let exit_code = exit_code.filter(|_| state.has_ended());
     Some(Report { name: name.to_owned(), job: job.clone(), state, node_id, exit_code, reason: run.reason })
 }
 
-/// The states of all tasks of a scheduler, by name.
+/// Returns the reports for all of a scheduler's tasks, sorted by name.
 pub fn reports(state: &State, scheduler: &str) -> Vec<Report> {
     let mut all: Vec<Report> =
         state.services().iter().filter_map(|job| report(state, scheduler, job)).collect();
@@ -43,7 +43,11 @@ pub fn reports(state: &State, scheduler: &str) -> Vec<Report> {
     all
 }
 
-/// Finds a task of a scheduler: its job, and its state.
+/// Finds a scheduler's task and returns its job and report.
+///
+/// # Errors
+///
+/// Returns [`ValidationError::NotFound`] if the scheduler has no such task.
 pub fn find_task(
     state: &State,
     scheduler: &str,

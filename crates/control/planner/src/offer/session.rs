@@ -1,6 +1,7 @@
-//! A session: what one subscriber has been told, and what it is told next.
+//! Event streams for subscribed external schedulers.
 //!
-//! A new session begins with the states of all tasks. So nothing is lost with a connection, a manager or a leader.
+//! Every session starts with the states of all tasks, so nothing is lost when a connection drops or a manager
+//! fails.
 
 use super::capacity::Capacity;
 use crate::amounts::{Amounts, Resource};
@@ -16,53 +17,52 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A subscriber has so many offers at a time.
+/// Maximum number of outstanding offers per subscriber.
 const MAX_OFFERS: usize = 100;
-/// How long an offer is good.
 const OFFER_TTL: Duration = Duration::from_secs(30);
-/// The least that is worth an offer: the smallest reservations that a task can have.
+/// Smallest offer, in nano-CPUs and memory bytes. Matches the smallest valid reservations.
 const MIN_OFFER: (i64, i64) = (1_000_000, 4 << 20);
 
-/// Who subscribes, and to what.
+/// An external scheduler's request to receive offers.
 #[derive(Debug, Clone, Default)]
 pub struct SubscribeRequest {
     /// The name of the scheduler.
     pub scheduler: String,
-    /// For whom it works; may be empty.
+    /// Owner on whose behalf the scheduler acts, or empty for none.
     pub owner: String,
-    /// It wants no offers with fewer billionths of a CPU.
+    /// Minimum CPU per offer, in billionths of a core.
     pub nano_cpus: i64,
-    /// The same for bytes of memory.
+    /// Minimum memory per offer, in bytes.
     pub memory_bytes: i64,
 }
 
-/// What a subscriber has said about a node.
+/// A temporary suppression of offers for one node.
 #[derive(Debug, Clone, Copy)]
 struct DeclineFilter {
     until: Time,
-    /// What was free then. More than that is offered at once.
+    /// Free capacity when the offer was made. Any increase lifts the filter.
     free: Amounts,
 }
 
-/// One subscription.
+/// The state of one scheduler subscription.
 #[derive(Debug)]
 pub struct Session {
     request: SubscribeRequest,
-    /// The ids of offers begin with this, so that those of an earlier session mean nothing.
+    /// Prefix for offer IDs, which invalidates the IDs from earlier sessions.
     name: String,
     made: u64,
     offers: BTreeMap<NodeId, (Offer, Amounts)>,
     refusals: HashMap<NodeId, DeclineFilter>,
-    /// No offers are wanted before this time.
+    /// Time until which all offers are suppressed.
     rests_until: Option<Time>,
-    /// The state of which the subscriber knows.
+    /// The last state reported to the subscriber.
     seen: Arc<State>,
-    /// When the offers must be looked at again even if the state is the same.
+    /// Time at which to reevaluate offers even if the state is unchanged.
     due: Option<Time>,
 }
 
 impl Session {
-    /// Begins a session. `name` is drawn at random.
+    /// Starts a session and returns its first event. `name` must be random.
     pub fn new(request: SubscribeRequest, name: String, state: Arc<State>, now: Timestamp) -> (Self, Event) {
         let first = Event::Subscribed { tasks: super::reports(&state, &request.scheduler) };
         let (offers, refusals) = Default::default();
@@ -81,17 +81,18 @@ impl Session {
         )
     }
 
-    /// The owner for whom the subscriber works.
+    /// Returns the owner on whose behalf the subscriber acts.
     pub fn owner(&self) -> &str {
         &self.request.owner
     }
 
-    /// The node of an offer that is good.
+    /// Returns the node of an outstanding offer.
     pub fn node_of(&self, offer: &str) -> Option<NodeId> {
         self.offers.values().find(|(open, _)| open.id == offer).map(|(open, _)| open.node_id.clone())
     }
 
-    /// Ends an offer that was accepted or declined. Its node is offered again after `rest`, or as soon as it has more room.
+    /// Closes an accepted or declined offer. The node is offered again after `rest`, or sooner if its free
+    /// capacity grows.
     pub fn close(&mut self, offer: &str, rest: Duration, now: Timestamp) {
         if let Some((node, (_, free))) = self.node_of(offer).and_then(|node| self.offers.remove_entry(&node))
         {
@@ -100,14 +101,14 @@ impl Session {
         }
     }
 
-    /// Ends all offers and forgets all refusals. New offers come after `rest`.
+    /// Clears all offers and decline filters, and suppresses new offers for `rest`.
     pub fn rest(&mut self, rest: Duration, now: Timestamp) {
         self.offers.clear();
         self.refusals.clear();
         (self.rests_until, self.due) = (Some(Time::from(now).after(rest)), Some(now.into()));
     }
 
-    /// What the subscriber has to hear, given a newer state.
+    /// Advances to a newer state and returns the events to send.
     pub fn advance(&mut self, state: &Arc<State>, now: Timestamp) -> Vec<Event> {
         let now = Time::from(now);
         if state.index() == self.seen.index() && self.due.is_none_or(|due| due > now) {
@@ -129,7 +130,7 @@ impl Session {
         events
     }
 
-    /// The tasks whose states differ from those that the subscriber knows. Only changed objects are looked at.
+    /// Returns an update for each task whose report changed, examining only changed objects.
     fn updates(&self, state: &State) -> Vec<Event> {
         let mut jobs: BTreeSet<ServiceId> = BTreeSet::new();
         for changed in state.indexes.by_service.changes(&self.seen.indexes.by_service) {
@@ -153,11 +154,11 @@ impl Session {
                 _ => {}
             }
         }
-        // A new task may have the name of one that is gone.
+        // Send removals first, because a new task may reuse the name of a removed one.
         gone.into_iter().chain(news).map(Event::Update).collect()
     }
 
-    /// Takes back the offers that no longer hold. Returns what the quota leaves beside the others.
+    /// Rescinds invalid offers and returns the quota not covered by the remaining ones.
     fn rescind(
         &mut self,
         state: &State,
@@ -169,11 +170,11 @@ impl Session {
         self.offers.retain(|node, (offer, _)| {
             let offered = Amounts::new(offer.nano_cpus, offer.memory_bytes);
             let reason = match state.node(node).and_then(|node| capacity.on(node)) {
-                None => "its node takes no tasks",
-                Some(free) if !offered.fits(free) => "its room is taken",
-                Some(_) if !offered.fits(allowed) => "the quota is used",
+                None => "the node is not accepting tasks",
+                Some(free) if !offered.fits(free) => "the capacity is no longer available",
+                Some(_) if !offered.fits(allowed) => "the quota is exhausted",
                 Some(free) if offer.expires <= now.timestamp() => {
-                    // So the other nodes come first.
+                    // Move this node to the back of the queue.
                     self.refusals.insert(node.clone(), DeclineFilter { until: now, free });
                     "it has expired"
                 }
@@ -188,7 +189,7 @@ impl Session {
         allowed
     }
 
-    /// Makes new offers. Together they stay within the quota, so the subscriber can accept all of them.
+    /// Creates new offers. Their total stays within the quota, so the subscriber can accept all of them.
     fn offer(
         &mut self,
         state: &State,
@@ -230,7 +231,8 @@ impl Session {
         }
     }
 
-    /// The nodes that can be offered: first the owner's own, last those of the reserve, and else those that have waited longest.
+    /// Returns the nodes to offer: the owner's dedicated nodes first, reserve nodes last, and otherwise least
+    /// recently offered first.
     fn candidates<'s>(
         &self,
         state: &'s State,
@@ -257,7 +259,7 @@ impl Session {
     }
 }
 
-/// The windows that have a time to come, the earliest first.
+/// Returns the maintenance windows with a current or future occurrence, earliest first.
 fn coming_windows(state: &State, now: Timestamp) -> Vec<(Window, Maintenance)> {
     let with_time = |window: Window| window.phase(now).map(|(next, _)| (window, next));
     let mut all: Vec<_> =

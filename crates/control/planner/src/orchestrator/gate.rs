@@ -1,5 +1,5 @@
-//! Gates: they tell a prepared task to start, after its predecessor has stopped or the delay of a restart is
-//! over.
+//! Start gates, which hold a prepared task until its predecessor has stopped and its restart delay has
+//! elapsed.
 
 use super::slot::{SlotKey, by_node, by_number, goal};
 use super::update::is_in_the_way;
@@ -13,10 +13,10 @@ use gantry_model::task::{Task, TaskState};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// The tasks of one service that were told to stop, or will be, but may still run, by their slot.
+/// A service's outgoing tasks that may still be running, by slot.
 type StoppingTasks = HashMap<SlotKey, Vec<Arc<Task>>>;
 
-/// Tells a waiting task to start once its time has come and no older task of its slot is still stopping.
+/// Starts each gated task whose delay has elapsed and whose slot has no older task still stopping.
 pub fn open_gates(draft: &mut Draft<'_>) {
     let mut by_service: BTreeMap<ServiceId, Vec<Arc<Task>>> = BTreeMap::new();
     for task in draft.state.listed(Some(&draft.state.indexes.gated)).filter(|task| !arrives(task)) {
@@ -37,8 +37,8 @@ pub fn open_gates(draft: &mut Draft<'_>) {
     }
 }
 
-/// Stops the other tasks in the slot of a singleton once this one is prepared. Returns whether none of them can run any more.
-/// One on a lost node counts until its lease has run out.
+/// Stops the other tasks in a singleton's slot once `task` is ready, and returns whether all have terminated.
+/// A task on a lost node counts as running until its lease expires.
 fn clear_slot(draft: &mut Draft<'_>, task: &Task) -> bool {
     let may_run = |other: &&Arc<Task>| {
         slot_of(other) == slot_of(task)
@@ -47,7 +47,7 @@ fn clear_slot(draft: &mut Draft<'_>, task: &Task) -> bool {
     };
     let mut others: Vec<Arc<Task>> =
         draft.state.tasks_of_service(&task.service_id).filter(may_run).cloned().collect();
-    // One from before the service became a singleton has no lease that could run out.
+    // A task from before the service became a singleton has no lease to wait for.
     others.retain(|other| other.spec.singleton || !is_placed(other) || !is_lost(draft, &other.node_id));
     if task.status.state >= TaskState::Ready {
         others.iter().for_each(|other| draft.desire(other, TaskState::Shutdown));
@@ -78,11 +78,13 @@ fn time_has_come(draft: &mut Draft<'_>, task: &Task) -> bool {
     start <= draft.now
 }
 
-/// Whether another container of the slot has to end first. Containers on a lost node do not count once the task has
-/// another node, because their end would never be known. Containers that are still wanted do not count either: they
-/// serve until the waiting task runs (because their node is drained, or the update starts new tasks first).
+/// Returns whether another container in the slot must exit first.
+///
+/// Containers on a lost node are ignored once the task is scheduled, because their exit would never be
+/// reported. So are containers that keep serving until the new task runs, as in a drain or a start-first
+/// update.
 fn slot_is_busy(draft: &mut Draft<'_>, task: &Task, leaving: &StoppingTasks) -> bool {
-    // Only older tasks count. A younger one waits for this one, and both would wait for ever.
+    // Count only older tasks. Otherwise two tasks would wait for each other forever.
     let older = |other: &&Arc<Task>| (&other.created_at, &other.id) < (&task.created_at, &task.id);
     let others = leaving.get(&slot_of(task)).map(Vec::as_slice).unwrap_or_default();
     others.iter().filter(older).any(|other| !is_placed(task) || !is_lost(draft, &other.node_id))

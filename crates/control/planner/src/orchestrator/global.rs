@@ -14,7 +14,7 @@ use gantry_model::task::TaskState;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// All nodes, and how a global service treats each of them.
+/// Returns each node's eligibility for a global service.
 pub fn eligibilities(
     draft: &Draft<'_>,
     service: &Service,
@@ -28,7 +28,7 @@ pub fn eligibilities(
         .collect()
 }
 
-/// Gives a global service one task on each suitable node.
+/// Reconciles a global service to one task per eligible node.
 pub fn global(draft: &mut Draft<'_>, service: &Service, constraints: &Constraints) {
     let before = draft.edits();
     let slots = slots_of(draft, &service.id, by_node);
@@ -67,7 +67,7 @@ pub fn global(draft: &mut Draft<'_>, service: &Service, constraints: &Constraint
     } else {
         slots_of(draft, &service.id, by_node)
     };
-    // A node that does not answer cannot be updated, and must not delay the others.
+    // An unresponsive node cannot be updated and must not delay the others.
     slots.retain(|key, _| match key {
         SlotKey::Node(node) => matches!(places.get(node), Some(Eligibility::Open)) && !is_lost(draft, node),
         SlotKey::Replica(_) => false,
@@ -75,7 +75,7 @@ pub fn global(draft: &mut Draft<'_>, service: &Service, constraints: &Constraint
     update::advance(draft, service, &slots);
 }
 
-/// Stops the tasks on nodes that must not have one.
+/// Stops the tasks on ineligible nodes.
 pub fn stop_elsewhere(
     draft: &mut Draft<'_>,
     slots: &BTreeMap<SlotKey, Slot>,

@@ -1,5 +1,5 @@
-//! Jobs: services whose tasks run to an end. The version of the service's specification counts the
-//! iterations, so an update starts a new one.
+//! Swarm job modes, whose tasks run to completion. The spec version identifies the iteration, so an update
+//! starts a new one.
 
 use super::global::{eligibilities, stop_elsewhere};
 use super::restart::stopped_by_managers;
@@ -12,8 +12,7 @@ use gantry_model::service::Service;
 use gantry_model::task::{Task, TaskState};
 use std::collections::BTreeMap;
 
-/// Moves a replicated job towards its number of completions, without exceeding its limit of simultaneous
-/// tasks.
+/// Reconciles a replicated job toward `total` completions, with at most `concurrent` tasks at a time.
 pub fn replicated_job(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -50,7 +49,7 @@ pub fn replicated_job(
     }
 }
 
-/// Runs one task to its end on each suitable node.
+/// Runs one task to completion on each eligible node.
 pub fn global_job(draft: &mut Draft<'_>, service: &Service, constraints: &Constraints) {
     let slots = this_iteration(draft, service, by_node);
     let places = eligibilities(draft, service, constraints);
@@ -67,7 +66,7 @@ pub fn global_job(draft: &mut Draft<'_>, service: &Service, constraints: &Constr
     }
 }
 
-/// The slots with the tasks of this iteration only. Tasks of earlier iterations are removed.
+/// Removes the tasks of earlier iterations and returns the slots of the current one.
 fn this_iteration(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -85,7 +84,7 @@ fn this_iteration(
     slots_of(draft, &service.id, key)
 }
 
-/// Marks an ended task of a job as no longer wanted, so that its record shows this.
+/// Sets a failed job task's desired state to `Shutdown`, recording that it will not be retried.
 fn finish(draft: &mut Draft<'_>, slot: &Slot) {
     if let Some(current) = slot.current()
         && wanted(current)

@@ -1,4 +1,4 @@
-//! The reaper deletes ended tasks, except for a history whose length the cluster's specification limits.
+//! The task reaper, which deletes terminal tasks beyond the cluster's history retention limit.
 
 use super::restart::history_needed;
 use super::slot::{by_node, by_number, slots_of};
@@ -12,14 +12,13 @@ use gantry_model::task::{Task, TaskState};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many tasks a slot keeps if the specification names no number, including the running one. Docker uses
-/// the same number.
+/// Default number of tasks kept per slot, including the running one. Matches Docker.
 const DEFAULT_HISTORY_LIMIT: i64 = 5;
-/// How long a node may be down before its tasks are given up.
+/// Time that a node can be down before its tasks are orphaned.
 const ORPHANED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Gives up the tasks of nodes that were removed, or have been down for a day. Nobody will ever report their
-/// end. Those of singletons are given up by [`crate::lease`].
+/// Orphans the tasks on nodes that were removed or have been down for a day, since their exit will never be
+/// reported. [`crate::lease`] handles singletons.
 pub fn mark_orphans(draft: &mut Draft<'_>) {
     let mut gone = Vec::new();
     for id in Arc::clone(&draft.state.indexes.silent).iter() {
@@ -32,13 +31,18 @@ pub fn mark_orphans(draft: &mut Draft<'_>) {
     for node in gone {
         let tasks: Vec<Arc<Task>> = draft.state.tasks_of_node(&node).cloned().collect();
         for task in tasks.iter().filter(|task| !task.status.state.is_terminal() && !task.spec.singleton) {
-            draft.observe(&task.id, TaskState::Orphaned, "orphaned", "the task's node is gone");
+            draft.observe(
+                &task.id,
+                TaskState::Orphaned,
+                "orphaned",
+                "the task's node was removed or has been down too long",
+            );
         }
     }
 }
 
-/// Deletes ended tasks that are to be removed, and the oldest ended tasks of slots with too long a history.
-/// The first failure of a crash loop stays beyond the limit, because its log often is the only one with the cause.
+/// Deletes terminal tasks that are marked for removal or exceed the history limit. The first failure of a
+/// crash loop is kept, because its log is often the only one that shows the cause.
 pub fn reap_history(draft: &mut Draft<'_>, service: &Service) {
     remove_ended(draft, &service.id);
     let limit = draft
@@ -47,7 +51,7 @@ pub fn reap_history(draft: &mut Draft<'_>, service: &Service) {
         .and_then(|record| record.cluster.spec.orchestration.task_history_retention_limit);
     let Ok(limit) = usize::try_from(limit.unwrap_or(DEFAULT_HISTORY_LIMIT)) else { return };
     let limit = limit.max(1).max(history_needed(service));
-    // Most services have nothing to delete. This check finds that out without sorting their tasks into slots.
+    // Fast path: most services have nothing to delete, so avoid sorting their tasks into slots.
     let (mut tasks, mut surplus) = (0, false);
     for task in draft.state.tasks_of_service(&service.id) {
         tasks += 1;
@@ -60,7 +64,7 @@ pub fn reap_history(draft: &mut Draft<'_>, service: &Service) {
         slots_of(draft, &service.id, if service.spec.mode.is_by_node() { by_node } else { by_number });
     for slot in slots.values().filter(|slot| slot.tasks().len() > limit) {
         let mut surplus = slot.tasks().len() - limit;
-        // A limit of one asks for no history at all.
+        // A limit of one disables the history entirely.
         let first_failure = streak_start(slot.tasks().iter()).filter(|_| limit > 1);
         for task in slot.earlier() {
             if surplus > 0 && is_history(task) {
@@ -92,7 +96,7 @@ fn remove(draft: &mut Draft<'_>, service: &ServiceId, which: fn(&Task) -> bool) 
     remove_ended(draft, service);
 }
 
-/// Deletes attachments whose container is gone.
+/// Deletes terminal network attachment tasks.
 pub fn reap_attachments(draft: &mut Draft<'_>) {
     let ended: Vec<Arc<Task>> = draft.state.attachments().filter(|task| has_ended(task)).cloned().collect();
     for task in ended {
@@ -112,7 +116,7 @@ fn remove_ended(draft: &mut Draft<'_>, service: &ServiceId) {
     }
 }
 
-/// Whether a task is kept only for the history.
+/// Returns whether a task is retained only as history.
 fn is_history(task: &Task) -> bool {
     has_ended(task) && task.desired_state > TaskState::Complete
 }

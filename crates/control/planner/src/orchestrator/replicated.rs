@@ -1,4 +1,4 @@
-//! Replicated services: a number of equal slots.
+//! Replicated services: a fixed number of identical slots.
 
 use super::slot::{Occupancy, Slot, SlotKey, Start, by_number, fill, reconcile, slots_of};
 use super::update;
@@ -11,13 +11,13 @@ use gantry_model::service::Service;
 use gantry_model::task::TaskState;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// Brings a replicated service to the desired number of tasks.
+/// Reconciles a replicated service to `replicas` tasks.
 pub fn replicated(draft: &mut Draft<'_>, service: &Service, replicas: u64, constraints: &Constraints) {
     let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
     let before = draft.edits();
     let slots = slots_of(draft, &service.id, by_number);
     if service.lifecycle().is_compose() && service.spec.is_stopped() {
-        // The containers stay for their logs. No update may replace them.
+        // Keep the stopped containers for their logs, and do not let an update replace them.
         slots.values().flat_map(Slot::tasks).for_each(|task| draft.desire(task, TaskState::Shutdown));
         return update::advance(draft, service, &BTreeMap::new());
     }
@@ -29,8 +29,8 @@ pub fn replicated(draft: &mut Draft<'_>, service: &Service, replicas: u64, const
     }
     let (occupied, vacant): (Vec<_>, Vec<_>) =
         slots.iter().partition(|(_, slot)| slot.occupancy(service) != Occupancy::Vacant);
-    // The remaining slots still need care. If an update that also added slots is reverted, some of them have
-    // an old task that must go on.
+    // Reconcile the remaining slots too: after rolling back an update that also scaled up, some hold an old
+    // task that must keep running.
     let removed = remove_slots(draft, service, &occupied, occupied.len().saturating_sub(wanted));
     for (key, slot) in occupied.iter().filter(|(key, _)| !removed.contains(key)) {
         reconcile(draft, service, constraints, key, slot);
@@ -62,15 +62,17 @@ fn add_slots(
             .find(|key| vacant.contains_key(key) || !slots.contains_key(key));
         let Some(key) = free else { return };
         let slot = vacant.get(&key).copied();
-        // A task of this slot that was told to stop may still run.
+        // A stopping task may still be running in this slot.
         let start = if slot.is_some_and(Slot::may_run) { Start::AfterOthers } else { Start::Now };
         fill(draft, service, &key, slot, start);
     }
 }
 
-/// Removes slots, and returns which: first those that do not run, then those on nodes of the reserve, then those with an
-/// outdated template, then those on the most crowded nodes, then the highest numbers. With volumes only the number
-/// counts, so that the same replicas with the same data remain whatever fails, and return after a scale to zero.
+/// Removes `count` slots and returns their keys.
+///
+/// In order of preference, it picks slots that are not running, are on reserve nodes, have an outdated
+/// template, are on the most crowded nodes, or have the highest numbers. For a service with volumes only the
+/// number counts, so that the same replicas and data survive failures and a scale to zero.
 fn remove_slots<'s>(
     draft: &mut Draft<'_>,
     service: &Service,

@@ -1,4 +1,4 @@
-//! Restarts: whether a new task follows one that ended in the same slot, and how soon.
+//! Restart policy evaluation: whether and when a terminated task is replaced.
 
 use super::slot::Slot;
 use gantry_model::service::{Lifecycle, RestartCondition, Service, TaskRestartPolicy};
@@ -6,26 +6,24 @@ use gantry_model::task::{Task, TaskState};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The largest number of attempts that is counted. Each attempt is a record in the store, and a client may
-/// ask for a million.
+/// Cap on the restart policy's maximum attempts, since each attempt is a record in the store.
 const MAX_ATTEMPTS: u64 = 1000;
 
-/// The bounds of the delay in a crash loop, and how long a task must run to reset it. These are Docker's values for
-/// containers.
+/// Initial crash loop backoff. This and the next two constants match Docker's container restart behavior.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
 
-/// What to do after the newest task of a slot has ended.
+/// The restart decision for a slot whose current task has terminated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// Create another task, which starts after this delay.
     After(Duration),
-    /// Do nothing.
+    /// Do not restart.
     Done,
 }
 
-/// Decides what to do after the newest task of a slot has ended.
+/// Decides whether to restart a slot whose current task has terminated.
 pub fn verdict(service: &Service, slot: &Slot) -> Verdict {
     let Some(ended) = slot.current() else { return Verdict::After(Duration::ZERO) };
     if ended.spec_version < service.start_version {
@@ -39,7 +37,8 @@ pub fn verdict(service: &Service, slot: &Slot) -> Verdict {
     }
     let default = TaskRestartPolicy::default();
     let policy = service.spec.task_template.restart_policy.as_ref().unwrap_or(&default);
-    // Compose's policies count runs. A rejected task has not run, as when it needs a container that is not there yet.
+    // Compose restart policies apply only to tasks that ran. A rejected task never did, for example because a
+    // container it needs does not exist yet.
     let is_retry = service.lifecycle().is_compose() && ended.status.state == TaskState::Rejected;
     if !(is_retry || condition_met(service, ended.status.state)) || attempts_used_up(policy, slot, ended) {
         return Verdict::Done;
@@ -47,7 +46,7 @@ pub fn verdict(service: &Service, slot: &Slot) -> Verdict {
     Verdict::After(policy.delay().max(backoff(service, ended)))
 }
 
-/// Returns twice the delay that a task has waited for, if it is a restart that has failed quickly again.
+/// Returns the crash loop backoff, which doubles each time a restarted task fails quickly.
 fn backoff(service: &Service, ended: &Task) -> Duration {
     // Swarm users repeat a command at a fixed rate by letting it exit with 0.
     let is_periodic = ended.status.state == TaskState::Complete && !service.lifecycle().is_compose();
@@ -70,12 +69,12 @@ pub fn restart_count(service: &Service, slot: &Slot) -> u32 {
     slot.current().filter(is_restart).map_or(0, |last| last.restart_count.saturating_add(1))
 }
 
-/// Whether a task has begun work that must not be repeated if its node is lost or drained.
+/// Returns whether a task has started work that must not be repeated if its node is lost or drained.
 pub fn runs_at_most_once(task: &Task) -> bool {
     task.spec.lifecycle == Lifecycle::Once && task.may_have_run()
 }
 
-/// Whether a task has ended by itself, and its own restart policy would not run it again.
+/// Returns whether a task exited on its own and its restart policy would not restart it.
 pub fn has_finished(task: &Task) -> bool {
     let condition = task.spec.restart_policy.as_ref().and_then(|policy| policy.condition).unwrap_or_default();
     match task.status.state {
@@ -85,12 +84,12 @@ pub fn has_finished(task: &Task) -> bool {
     }
 }
 
-/// Whether another task follows one that ended without an error.
+/// Returns whether the service restarts tasks that exit successfully.
 pub fn starts_again_after_success(service: &Service) -> bool {
     condition_met(service, TaskState::Complete)
 }
 
-/// Whether the task ended because the managers stopped it or its node was lost.
+/// Returns whether the task terminated because the managers stopped it or its node was lost.
 pub fn stopped_by_managers(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Shutdown | TaskState::Orphaned | TaskState::Remove)
 }
@@ -100,14 +99,16 @@ fn condition_met(service: &Service, state: TaskState) -> bool {
     match policy.and_then(|policy| policy.condition).unwrap_or_default() {
         RestartCondition::Never => false,
         RestartCondition::OnFailure => state != TaskState::Complete,
-        // A completed task is the purpose of a job, so it is not restarted.
+        // Job tasks are expected to complete, so they are not restarted on success.
         RestartCondition::Any => !service.spec.mode.is_job() || state != TaskState::Complete,
     }
 }
 
-/// Whether as many restarts in a row have failed as the policy allows. With a window, a restart has succeeded
-/// once its task has run for that long, and counting begins anew after it. (SwarmKit counts the restarts
-/// within the last `window`. With a delay of the same length it restarts for ever.)
+/// Returns whether consecutive failed restarts have reached the policy's maximum. A task that runs for the
+/// policy's window resets the count.
+///
+/// SwarmKit instead counts restarts within the last `window`, so it restarts forever if the delay is as long
+/// as the window.
 fn attempts_used_up(policy: &TaskRestartPolicy, slot: &Slot, ended: &Task) -> bool {
     let max = policy.max_attempts.unwrap_or(0).min(MAX_ATTEMPTS);
     if max == 0 {
@@ -123,7 +124,7 @@ fn attempts_used_up(policy: &TaskRestartPolicy, slot: &Slot, ended: &Task) -> bo
     u64::try_from(restarts).unwrap_or(u64::MAX) >= max
 }
 
-/// Whether a task ran for the whole window.
+/// Returns whether a task ran for at least `window`.
 fn succeeded(task: &Task, window: Duration) -> bool {
     match (task.running_at, task.ended_at) {
         (Some(began), Some(ended)) if !window.is_zero() => ended >= began.after(window),
@@ -131,7 +132,7 @@ fn succeeded(task: &Task, window: Duration) -> bool {
     }
 }
 
-/// How many ended tasks a slot must keep so that [`verdict`] can count the attempts.
+/// Returns how many terminal tasks a slot must keep so that [`verdict`] can count attempts.
 pub fn history_needed(service: &Service) -> usize {
     let policy = service.spec.task_template.restart_policy.as_ref();
     let max = policy.and_then(|policy| policy.max_attempts).unwrap_or(0);

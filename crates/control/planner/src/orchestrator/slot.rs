@@ -1,5 +1,5 @@
-//! A slot is the place of one task of a service: the n-th replica, or the one task of a node. Its tasks
-//! follow one another. The newest is the *current* one, and older ones that still run are being replaced.
+//! Slots: the sequence of tasks for one replica, or for one node of a global service. The newest task is the
+//! *current* one, and older running tasks are being replaced.
 
 use super::restart::{self, Verdict};
 use super::update;
@@ -27,52 +27,51 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 pub enum SlotKey {
     /// The n-th replica.
     Replica(u64),
-    /// The task of a node.
+    /// A global service's slot on a node.
     Node(NodeId),
 }
 
-/// The tasks of a slot, the oldest first. The exception is a task that continues after an update has failed or was
-/// reverted: it comes last.
+/// A slot's tasks, oldest first, except that a task that survived a failed or reverted update comes last.
 #[derive(Debug, Clone, Default)]
 pub struct Slot {
-    /// Most have one, and a plan looks at all slots of a service.
+    /// Stored inline because most slots have one task and planning visits every slot of a service.
     tasks: SmallVec<[Arc<Task>; 1]>,
 }
 
 /// Whether a slot needs a new task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Occupancy {
-    /// A task runs in it, or will run soon.
+    /// A task is running or about to run.
     Live,
-    /// Its task ended, and no other follows.
+    /// The task has terminated and will not be restarted.
     Done,
-    /// It has no task that counts.
+    /// The slot needs a new task.
     Vacant,
 }
 
 impl Slot {
-    /// The current task: the newest, or the one that continues after a reverted update.
+    /// Returns the newest task, or the one that survived a reverted update.
     pub fn current(&self) -> Option<&Arc<Task>> {
         self.tasks.last()
     }
 
-    /// All tasks but the current one.
+    /// Returns all tasks except the current one.
     pub fn earlier(&self) -> &[Arc<Task>] {
         self.tasks.split_last().map_or(&[], |(_, earlier)| earlier)
     }
 
-    /// All tasks, the oldest first and the current one last.
+    /// Returns all tasks, with the current one last.
     pub fn tasks(&self) -> &[Arc<Task>] {
         &self.tasks
     }
 
-    /// Sorts the tasks by age. If a reverted update left an older task running, that task moves to the end as
-    /// soon as its successors were told to stop.
+    /// Sorts the tasks by age. An older task left running by a reverted update moves to the end once its
+    /// successors are stopping.
     fn order(&mut self, service: Option<&Service>) {
         self.tasks.sort_unstable_by(|a, b| (&a.created_at, &a.id).cmp(&(&b.created_at, &b.id)));
         let is_over = |place: &usize| !self.tasks[place + 1..].iter().any(|task| wanted(task));
         let returned = service.and_then(|service| self.returned(service)).filter(is_over);
-        // Its successors were given up. If somebody asks for their version once more, they must not count as an answer.
+        // The successors were abandoned and must not count as current if their spec is deployed again.
         let left = || {
             let place = self.tasks.iter().rposition(|task| wanted(task))?;
             (self.tasks[place].status.state == TaskState::Running).then_some(place)
@@ -82,8 +81,8 @@ impl Slot {
         }
     }
 
-    /// The position of a running task that still matches the service, although newer tasks come from another
-    /// template. This happens if an update started the new tasks first and was then reverted.
+    /// Returns the index of a running, up-to-date task whose successors all have a different template. This
+    /// occurs after a start-first update is reverted.
     fn returned(&self, service: &Service) -> Option<usize> {
         let (newest, earlier) = self.tasks.split_last()?;
         let serves = |task: &Arc<Task>| wanted(task) && task.status.state == TaskState::Running;
@@ -93,19 +92,19 @@ impl Slot {
             .then_some(place)
     }
 
-    /// Whether a container of the slot may still run, even if it was told to stop.
+    /// Returns whether any container in the slot may still be running, including stopping ones.
     pub fn may_run(&self) -> bool {
         self.tasks.iter().any(|task| is_placed(task) && !task.status.state.is_terminal())
     }
 
-    /// Whether the slot needs a new task.
+    /// Determines whether the slot needs a new task.
     pub fn occupancy(&self, service: &Service) -> Occupancy {
         match self.current() {
             _ if self.tasks.iter().any(|task| is_live(task)) => Occupancy::Live,
             Some(current) if current.is_stopped_by_user() && !service.has_stopped(current) => Occupancy::Done,
             Some(current) if current.status.state.is_terminal() => match restart::verdict(service, self) {
                 Verdict::Done => Occupancy::Done,
-                // The task has ended, and its replacement does not exist yet.
+                // The task has terminated, and its replacement is about to be created.
                 Verdict::After(_) if wanted(current) => Occupancy::Live,
                 Verdict::After(_) => Occupancy::Vacant,
             },
@@ -114,7 +113,8 @@ impl Slot {
     }
 }
 
-/// The slots of a service, without the tasks that are to be removed or still arrive, and without those of runs.
+/// Groups a service's tasks into slots, excluding tasks marked for removal, live migration targets and job
+/// run tasks.
 pub fn slots_of(
     draft: &Draft<'_>,
     service: &ServiceId,
@@ -134,22 +134,22 @@ pub fn slots_of(
     tasks.chunk_by(|a, b| a.0 == b.0).map(slot).collect()
 }
 
-/// The slot of a replica.
+/// Returns the slot key of a replicated task.
 pub fn by_number(task: &Task) -> SlotKey {
     SlotKey::Replica(task.slot)
 }
 
-/// The slot of a node's task.
+/// Returns the slot key of a global task.
 pub fn by_node(task: &Task) -> SlotKey {
     SlotKey::Node(task.node_id.clone())
 }
 
-/// The final desired state of a service's tasks.
+/// Returns the target state of a service's tasks: `Complete` for jobs, otherwise `Running`.
 pub fn goal(service: &Service) -> TaskState {
     if service.spec.mode.is_job() { TaskState::Complete } else { TaskState::Running }
 }
 
-/// Puts a new task into a slot.
+/// Creates a task in a slot.
 pub fn fill(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: Option<&Slot>, start: Start) {
     let newest = slot.and_then(|slot| slot.tasks().iter().filter_map(|task| task.created_at).max());
     // Tasks of a slot are ordered by their creation times, so these must increase even if the leader's clock
@@ -168,7 +168,7 @@ pub fn fill(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: Optio
         Start::Now | Start::AfterOthers => (TaskState::Ready, None),
         Start::After(delay) => (TaskState::Ready, Some(draft.now.after(delay))),
     };
-    // What follows a failure, maybe days later, is no work of the request.
+    // A restart, possibly days later, does not belong to the original request's trace.
     let is_first =
         slot.is_none_or(|slot| slot.tasks().iter().all(|task| task.spec_version != service.spec_version));
     let task = Task {
@@ -187,15 +187,16 @@ pub fn fill(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: Optio
 /// When a new task may start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
-    /// At once, beside other tasks of the slot.
+    /// Immediately, alongside other tasks in the slot.
     Now,
     /// As soon as no other task of the slot runs.
     AfterOthers,
-    /// The same, but not before this delay has passed.
+    /// Like `AfterOthers`, but no sooner than this delay.
     After(Duration),
 }
 
-/// Replaces a task that has ended or has to leave its node. Stops older tasks whose replacement runs.
+/// Replaces a task that has terminated or must leave its node, and stops older tasks whose replacement is
+/// running.
 pub fn reconcile(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -212,7 +213,7 @@ pub fn reconcile(
     }
     let Some(current) = slot.current() else { return };
     if let Some(place) = regained(draft, service, constraints, slot) {
-        // Their records go, too, as if the old task had never been missed.
+        // Remove the replacements entirely, so that the outage leaves no task history.
         for replacement in slot.tasks[place + 1..].iter().filter(|task| is_live(task)) {
             draft.desire(replacement, TaskState::Remove);
         }
@@ -234,13 +235,13 @@ pub fn reconcile(
         Fitness::Fit => {}
         _ if !is_replaceable(draft, current) => {}
         unfit => {
-            // A running task leaves only when its replacement runs. A task that does not run yet can stop at
-            // once, and one whose volume is no longer the service's must.
+            // A running task keeps serving until its replacement runs. Stop it now only if it has not started
+            // or its volume was rebound.
             if current.status.state != TaskState::Running || volume::is_displaced(&draft.state, current) {
                 draft.desire(current, TaskState::Shutdown);
             }
-            // If a lost node comes back and gets the new task, too, the old container stops first: both may write to
-            // one volume.
+            // If a lost node comes back and gets the new task, too, the old container stops first: both may
+            // write to one volume.
             let waits = unfit == Fitness::Lost || has_fixed_address(current) || volume::is_exclusive(service);
             let start = if waits { Start::AfterOthers } else { Start::Now };
             fill(draft, service, key, Some(slot), start);
@@ -248,13 +249,14 @@ pub fn reconcile(
     }
 }
 
-/// Whether a task that should leave its node gets a successor. That would undo a user's stop, or repeat one-off work.
+/// Returns whether a task that should leave its node may be replaced. A replacement must not undo a user's
+/// stop or repeat one-off work.
 fn is_replaceable(draft: &Draft<'_>, task: &Task) -> bool {
     let stays = task.is_stopped_by_user() || restart::runs_at_most_once(task);
     !stays || volume::is_displaced(&draft.state, task)
 }
 
-/// A task cannot stay on a node if its volume was bound to another one.
+/// Evaluates [`fitness`], also treating a task as unwanted if its volume is bound to another node.
 fn task_fitness(draft: &mut Draft<'_>, task: &Task, constraints: &Constraints) -> Fitness {
     match fitness(draft, task, constraints) {
         Fitness::Fit if is_placed(task) && volume::is_displaced(&draft.state, task) => Fitness::Unwanted,
@@ -262,8 +264,9 @@ fn task_fitness(draft: &mut Draft<'_>, task: &Task, constraints: &Constraints) -
     }
 }
 
-/// The position of a running task that can stay after all, because its node is back and its replacement does not run
-/// yet. It is found in the same plan that sees the node again, so the replacement can't get that node beside it.
+/// Returns the index of a running task that can stay because its node recovered before the replacement
+/// started. This happens in the first plan that sees the node again, so the replacement is never scheduled
+/// alongside it.
 fn regained(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -278,7 +281,8 @@ fn regained(
     stays.then_some(place)
 }
 
-/// In a network of the nodes, nothing but the order of the tasks keeps two of them from answering for such an address.
+/// Returns whether a task requests a static address. On a node-local network, only start ordering prevents
+/// two tasks from using it at once.
 fn has_fixed_address(task: &Task) -> bool {
     task.spec.networks.iter().any(|network| !network.addresses.is_empty())
 }
@@ -293,11 +297,11 @@ fn is_superfluous(draft: &mut Draft<'_>, service: &Service, outgoing: &Task, cur
     }
     let is_lost = is_lost(draft, &outgoing.node_id);
     if current.status.state == TaskState::Running && !is_lost {
-        // The old version serves until the new one is proved. If that fails, it simply goes on.
+        // Keep the old version through the monitor period, so that it is still serving if the new one fails.
         return update::monitor_period(service)
             .is_none_or(|monitor| draft.passed(current.running_at, monitor));
     }
-    // One on a lost node may come back as long as no replacement has run.
+    // A task on a lost node can still be kept until a replacement has started.
     let is_replaced = is_lost && current.status.state >= TaskState::Running;
     let waits_for_it = current.desired_state == TaskState::Ready && current.status.state == TaskState::Ready;
     let frees_address = waits_for_it && !is_lost && has_fixed_address(outgoing);
@@ -307,7 +311,7 @@ fn is_superfluous(draft: &mut Draft<'_>, service: &Service, outgoing: &Task, cur
     let drained =
         draft.state.node(&outgoing.node_id).is_some_and(|node| node.availability() == Availability::Drain);
     let stuck = current.status.state == TaskState::Pending && !current.status.err.is_empty();
-    // No other node will ever take a task whose data is here.
+    // A task bound to a volume on this node will never be scheduled elsewhere, so do not wait.
     let is_bound = current.status.pending_cause == Some(PendingCause::Volume);
     drained && stuck && (is_bound || draft.passed(current.created_at, DRAIN_TIMEOUT))
 }
@@ -316,14 +320,13 @@ fn after_end(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: &Slo
     let was_wanted = wanted(current);
     match restart::verdict(service, slot) {
         Verdict::Done => draft.desire(current, TaskState::Shutdown),
-        // The task ended during the restart delay, before it could start (perhaps its image cannot be
-        // pulled). Its successor has to wait for the rest of the delay too. Otherwise one mistake in a
-        // specification would create tasks as fast as they can fail.
+        // The task failed during its restart delay, for example on an image pull. Wait out the delay, or a
+        // bad spec would create tasks in a tight loop.
         Verdict::After(_) if was_wanted && !draft.passed(current.start_after, Duration::ZERO) => {}
         Verdict::After(delay) if was_wanted => {
             draft.desire(current, TaskState::Shutdown);
             let start = if delay.is_zero() { Start::AfterOthers } else { Start::After(delay) };
-            // If an older task still serves, the replacement starts without waiting for its end.
+            // If an older task is still serving, the replacement does not wait for it to exit.
             let serves =
                 slot.earlier().iter().any(|task| is_live(task) && !update::is_in_the_way(service, task));
             fill(draft, service, key, Some(slot), if serves && delay.is_zero() { Start::Now } else { start });

@@ -1,15 +1,15 @@
-//! Rolling updates and roll-backs: slots whose task comes from an older template get a new task, a few slots
-//! at a time.
+//! Rolling updates and rollbacks, which replace outdated tasks a few slots at a time.
 //!
 //! ```text
-//!            API: template changed            all new tasks run, and were watched
+//!            API: template changed            all new tasks pass monitoring
 //!   (none) ───────────────────────▶ updating ─────────────────────────▶ completed
 //!                                     │  │ too many failures
 //!                              pause ◀┘  └▶ rollback_started ─▶ rollback_completed | rollback_paused
 //! ```
 //!
-//! With Compose's lifecycle, there is no automatic rollback once the new version may have written data. The update
-//! pauses if old tasks remain or a new one has failed for good, and otherwise lasts until the new tasks run.
+//! Under the Compose lifecycle, there is no automatic rollback once the new version may have written data.
+//! The update pauses if old tasks remain or a new one has failed permanently, and otherwise continues until
+//! the new tasks are running.
 
 use super::restart::{has_finished, starts_again_after_success, stopped_by_managers};
 use super::slot::{Occupancy, Slot, SlotKey, Start, fill};
@@ -30,22 +30,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a new task may take to get a node beside the old one.
+/// Time to wait for a new task to be scheduled before stopping the old one to free capacity.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long an update that cannot be rolled back waits for its restarts to succeed. It is the default of Kubernetes'
-/// `progressDeadlineSeconds`.
+/// How long an update that cannot be rolled back waits for its restarts to succeed. It is the default of
+/// Kubernetes' `progressDeadlineSeconds`.
 const PROGRESS_DEADLINE: Duration = Duration::from_secs(600);
 
 /// How long the tasks of a paused update must run before it counts as completed.
 const STABLE_RUN: Duration = Duration::from_secs(10);
 
-/// Whether an update is running, or a slot needs one.
+/// Returns whether an update is in progress or a slot is outdated.
 pub fn concerns(draft: &Draft<'_>, service: &Service, slots: &BTreeMap<SlotKey, Slot>) -> bool {
     service.is_updating() || slots.values().any(|slot| is_dirty(draft, service, slot))
 }
 
-/// The state of the last update; `None` if there was none, or if a new one has yet to begin.
+/// Returns the state of the last update, or `None` if there was none or a new one has not started.
 fn state_of(service: &Service) -> Option<UpdateState> {
     service.update_status.as_ref().map(|status| status.state)
 }
@@ -54,10 +54,10 @@ fn is_rolling_back(service: &Service) -> bool {
     state_of(service).is_some_and(UpdateState::is_rollback)
 }
 
-/// Continues the update of a service.
+/// Advances a service's rolling update.
 pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKey, Slot>) {
     if state_of(service).is_some_and(UpdateState::is_paused) {
-        // Restarts go on during the pause, and succeed once a user has removed the cause.
+        // Restarts continue while paused, and succeed once a user fixes the cause.
         if service.lifecycle().is_compose()
             && !slots.values().any(|slot| is_dirty(draft, service, slot))
             && all_recovered(draft, slots, config_of(service).monitor().max(STABLE_RUN))
@@ -83,7 +83,7 @@ pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
             }
             Some(_) if dirty.is_empty() && may_recover(draft, service, slots) => {}
             Some(hazard) => {
-                let message = format!("update paused {cause}: it is not rolled back, because {hazard}");
+                let message = format!("update paused {cause}: not rolling back because {hazard}");
                 set_status(draft, service, UpdateState::Paused, &message);
             }
         };
@@ -98,12 +98,12 @@ pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
         set_status(draft, service, UpdateState::Updating, "update in progress");
     }
     let has_ended = |task: &Task| task.status.state.is_terminal() && !stopped_by_managers(task);
-    // The old task of such a slot goes on. Another new one would be a restart that the policy forbids.
+    // Keep the old task in these slots. Another attempt would violate the restart policy.
     let (failed, dirty): (Vec<_>, Vec<_>) =
         dirty.into_iter().partition(|(_, slot)| updated(service, slot).last().is_some_and(has_ended));
     if dirty.is_empty() && all_proven(draft, service, slots, config.monitor()) {
         let message = format!(
-            "update paused: {} of the new tasks failed, and the restart policy allows no other",
+            "update paused: {} of the new tasks failed and the restart policy allows no retry",
             failed.len()
         );
         return set_status(draft, service, UpdateState::Paused, &message);
@@ -111,21 +111,21 @@ pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
     start_batch(draft, service, &config, slots, dirty);
 }
 
-/// How long new tasks are watched beside old ones, if an update is under way that would go back. An old task that has
-/// given its state away can't go on.
+/// Returns how long old tasks keep running alongside new ones during an update that rolls back on failure.
+/// Returns `None` with state handover, after which the old task cannot resume.
 pub fn monitor_period(service: &Service) -> Option<Duration> {
     let config = config_of(service);
     let may_return = config.failure_action() == FailureAction::Rollback && !hands_over_state(service);
     (state_of(service) == Some(UpdateState::Updating) && may_return).then(|| config.monitor())
 }
 
-/// Whether a running task has to end before a newer one of its slot may start.
+/// Returns whether `old` must exit before a newer task in its slot can start.
 pub fn is_in_the_way(service: &Service, old: &Task) -> bool {
     config_of(service).order() == UpdateOrder::StopFirst && !is_up_to_date(service, old)
 }
 
-/// Whether it is time for an old task to end, because the new one waits for nothing else. Perhaps the new one can't even
-/// get a node or an address as long as the old one has it. One that waits for its quota or its data would gain nothing.
+/// Returns whether to stop `old` now: either `new` is ready, or it cannot be scheduled and may need the
+/// resources that `old` holds. Stopping does not help if `new` is waiting for quota or a volume.
 pub fn makes_way(draft: &mut Draft<'_>, service: &Service, old: &Task, new: &Task) -> bool {
     (is_in_the_way(service, old) || !is_up_to_date(service, old) && waits_for_port(&draft.state, new, old))
         && !waits_for_quota(new)
@@ -136,7 +136,7 @@ pub fn makes_way(draft: &mut Draft<'_>, service: &Service, old: &Task, new: &Tas
         }
 }
 
-/// The configuration for the current update, which may be a roll-back.
+/// Returns the effective configuration for the current update or rollback.
 fn config_of(service: &Service) -> UpdateConfig {
     let spec = &service.spec;
     let config = if is_rolling_back(service) { &spec.rollback_config } else { &spec.update_config };
@@ -149,17 +149,17 @@ fn config_of(service: &Service) -> UpdateConfig {
     config
 }
 
-/// Whether a new task gets the state of the old one, for which both have to run.
+/// Returns whether the service uses state handover, which requires old and new tasks to overlap.
 fn hands_over_state(service: &Service) -> bool {
     service.spec.task_template.handover.state.is_some()
 }
 
-/// Whether the slot's task was made from a template that differs from the service's.
+/// Returns whether the slot's current task is outdated.
 fn is_dirty(draft: &Draft<'_>, service: &Service, slot: &Slot) -> bool {
     slot.current().is_some_and(|task| !is_as_wanted(draft, service, task))
 }
 
-/// Whether a task is the same as the service would create now.
+/// Returns whether a task matches the service's current spec.
 pub fn is_as_wanted(draft: &Draft<'_>, service: &Service, task: &Task) -> bool {
     task.spec_version == service.spec_version
         || (*task.spec == *template_of(service)
@@ -167,13 +167,14 @@ pub fn is_as_wanted(draft: &Draft<'_>, service: &Service, task: &Task) -> bool {
             && !lacks_ingress_address(&draft.state, service, task))
 }
 
-/// The tasks of the slot that this update created.
+/// Returns the slot's tasks that the current update created.
 fn updated<'s>(service: &Service, slot: &'s Slot) -> impl Iterator<Item = &'s Task> {
     let version = service.spec_version;
     slot.tasks().iter().map(AsRef::as_ref).filter(move |task| task.spec_version == version)
 }
 
-/// Whether a task that keeps running counts as failed. One with data may be migrating it, so its update waits.
+/// Returns whether an unhealthy task counts as failed. A task that writes data does not, since it may be
+/// running a migration.
 fn fails_health_check(service: &Service, task: &Task) -> bool {
     task.is_unhealthy() && !writes_data(service)
 }
@@ -188,7 +189,7 @@ fn failed_early(service: &Service, task: &Task, monitor: Duration) -> bool {
     }
     let failed = match task.status.state {
         TaskState::Failed | TaskState::Rejected => true,
-        // One that is not started again has done its work.
+        // A clean exit is a failure only if the task was meant to keep running.
         TaskState::Complete => starts_again_after_success(service),
         _ => false,
     };
@@ -201,7 +202,7 @@ fn failed_early(service: &Service, task: &Task, monitor: Duration) -> bool {
     }
 }
 
-/// The id of a failed task, if there are more failures than the configuration allows.
+/// Returns a failed task's ID if the failure ratio exceeds the configured maximum.
 fn too_many_failures(
     service: &Service,
     config: &UpdateConfig,
@@ -224,7 +225,7 @@ fn too_many_failures(
     if too_many { last } else { None }
 }
 
-/// Returns why a service with Compose's lifecycle must not be rolled back automatically, if it must not.
+/// Returns why an automatic rollback is unsafe, if it is. Applies only to the Compose lifecycle.
 fn rollback_hazard(
     state: &State,
     service: &Service,
@@ -252,8 +253,8 @@ fn rollback_hazard(
     })
 }
 
-/// Whether another service of the application was added or changed by the latest deployment, and has run on the
-/// data of `old`. A one-off writer always counts as changed, because its scripts may be mounted.
+/// Returns whether another service that the latest deployment added or changed has run against the data of
+/// `old`. A one-off writer always counts as changed, because its scripts may be mounted.
 fn was_migrated(state: &State, service: &Service, old: &Task) -> bool {
     let Some(application) = service.spec.labels.get(LABEL_STACK) else { return false };
     let deployment =
@@ -273,7 +274,7 @@ fn was_migrated(state: &State, service: &Service, old: &Task) -> bool {
     })
 }
 
-/// Whether the restart policy still tries, and the update has time left.
+/// Returns whether restarts are still being attempted and the progress deadline has not passed.
 fn may_recover(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKey, Slot>) -> bool {
     let has_given_up = |slot: &Slot| {
         slot.occupancy(service) == Occupancy::Done
@@ -283,7 +284,7 @@ fn may_recover(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
     !slots.values().any(has_given_up) && !draft.passed(started_at, PROGRESS_DEADLINE)
 }
 
-/// Whether the current task of each slot has run for the monitor period, whatever has failed before.
+/// Returns whether each slot's current task has run for the monitor period, regardless of earlier failures.
 fn all_recovered(draft: &mut Draft<'_>, slots: &BTreeMap<SlotKey, Slot>, monitor: Duration) -> bool {
     slots.values().filter_map(Slot::current).all(|task| match task.status.state {
         TaskState::Running => task.status.condition.is_none() && draft.passed(task.running_at, monitor),
@@ -316,7 +317,7 @@ fn react_to_failure(draft: &mut Draft<'_>, service: &Service, config: &UpdateCon
     set_status(draft, &back, UpdateState::RollbackStarted, &format!("update rolled back {cause}"));
 }
 
-/// Whether every new task has run for the time in which it is monitored.
+/// Returns whether every new task has run for the monitor period.
 fn all_proven(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -331,7 +332,7 @@ fn all_proven(
             continue;
         }
         if updated(service, slot).any(|task| failed_early(service, task, monitor)) {
-            // This failure was already counted, and there are not too many.
+            // This failure was already counted and is within the allowed ratio.
             continue;
         }
         proven &= match current.status.state {
@@ -376,14 +377,14 @@ fn start_batch(
         Ok(0) | Err(_) => dirty.len(),
         Ok(parallelism) => parallelism.saturating_sub(busy),
     };
-    // Slots that do not run come first, because they have the least to lose.
+    // Update non-running slots first, since that costs no availability.
     dirty.sort_by_key(|(_, slot)| slot.current().is_some_and(|task| task.status.state == TaskState::Running));
     for (key, slot) in dirty.into_iter().take(free) {
         if config.order() == UpdateOrder::StartFirst {
             fill(draft, service, key, Some(slot), Start::Now);
         } else {
             fill(draft, service, key, Some(slot), Start::AfterOthers);
-            // One that runs goes on until the new one is prepared; see `makes_way`.
+            // A running task keeps serving until its replacement is ready; see `makes_way`.
             let is_idle = |task: &&Arc<Task>| wanted(task) && task.status.state != TaskState::Running;
             for task in slot.tasks().iter().filter(is_idle) {
                 draft.desire(task, TaskState::Shutdown);
@@ -392,8 +393,8 @@ fn start_batch(
     }
 }
 
-/// Whether this slot is being updated: its new task does not run yet, or has not run for the delay between
-/// two batches.
+/// Returns whether the slot counts toward update parallelism: its new task has not yet been running for the
+/// update delay.
 fn is_in_flight(draft: &mut Draft<'_>, service: &Service, slot: &Slot, delay: Duration) -> bool {
     let Some(current) = slot.current().filter(|task| task.spec_version == service.spec_version) else {
         return false;

@@ -1,4 +1,5 @@
-//! A calendar expression, as in systemd.time(7): `WEEKDAYS YEAR-MONTH-DAY HOUR:MINUTE:SECOND`, each part optional.
+//! A calendar expression, as in systemd.time(7): `WEEKDAYS YEAR-MONTH-DAY HOUR:MINUTE:SECOND`, each part
+//! optional.
 
 use super::SyntaxError;
 use super::pattern::{Pattern, SECOND};
@@ -10,20 +11,20 @@ const WEEKDAYS: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "frid
 pub(super) struct Calendar {
     /// Monday is 0.
     weekdays: Values,
-    /// `None` is every year.
+    /// `None` matches every year.
     years: Option<Values>,
     months: Values,
     /// Days from the month's end are negative: -1 is the last.
     days: Values,
     hours: Values,
     minutes: Values,
-    /// In nanoseconds.
+    /// Offsets within the minute, in nanoseconds.
     seconds: Values,
     fixed: bool,
 }
 
 impl Calendar {
-    /// Reads up to three parts, or a name such as `daily`.
+    /// Parses up to three parts, or a shorthand such as `daily`.
     pub(super) fn parse(words: &[&str]) -> Result<Self, SyntaxError> {
         let mut words = named(words).unwrap_or(words).iter().copied().peekable();
         let weekdays = words.next_if(|word| word.starts_with(char::is_alphabetic));
@@ -55,7 +56,7 @@ impl Calendar {
     }
 }
 
-/// The parts that a name stands for.
+/// Expands a shorthand such as `daily`.
 pub(super) fn named(words: &[&str]) -> Option<&'static [&'static str]> {
     let [name] = words else { return None };
     Some(match name.to_ascii_lowercase().as_str() {
@@ -71,7 +72,7 @@ pub(super) fn named(words: &[&str]) -> Option<&'static [&'static str]> {
     })
 }
 
-/// Whether the first three letters are those of a weekday. That holds for no time zone.
+/// Returns whether `word` starts with a weekday abbreviation. No time zone name does.
 pub(super) fn begins_with_weekday(word: &str) -> bool {
     word.get(..3).and_then(weekday).is_some()
 }
@@ -91,7 +92,7 @@ fn parse_weekdays(text: &str) -> Result<Values, SyntaxError> {
     list.map(Values).ok_or_else(|| SyntaxError::Weekdays(text.to_owned()))
 }
 
-/// Numbers at equal distances; `first` and `last` are among them.
+/// An inclusive range with a step.
 #[derive(Debug, Clone, PartialEq)]
 struct Series {
     first: i64,
@@ -127,7 +128,7 @@ enum Field {
 }
 
 impl Field {
-    /// The name, and the lowest and highest whole number. The limits are systemd's.
+    /// Returns the field's name and its minimum and maximum values, as in systemd.
     fn limits(self) -> (&'static str, i64, i64) {
         match self {
             Self::Year => ("year", 1970, 2199),
@@ -146,7 +147,7 @@ impl Field {
         list.map(Values).ok_or_else(|| SyntaxError::CalendarField { name, text: text.to_owned(), low, high })
     }
 
-    /// Reads `*`, `A` or `A..B`, each perhaps with `/STEP`.
+    /// Parses `*`, `A` or `A..B`, each with an optional `/STEP`.
     fn series(self, item: &str) -> Option<Series> {
         let one = if self == Self::Second { SECOND } else { 1 };
         let (_, low, high) = self.limits();
@@ -162,7 +163,7 @@ impl Field {
             _ if range == "*" => (low, high),
             (Some((first, end)), _) => (value(first)?, value(end)?),
             (None, None) => (value(range)?, value(range)?),
-            // Steps go towards the month's end: `~7/2` is 7, 5, 3 and 1.
+            // Steps count toward the end of the month: `~7/2` is 7, 5, 3 and 1.
             (None, Some(step)) if self == Self::DayFromEnd => ((value(range)? - 1) % step + 1, value(range)?),
             (None, Some(_)) => (value(range)?, high),
         };
@@ -188,7 +189,7 @@ impl Field {
             return None;
         }
         match self {
-            // systemd keeps microseconds.
+            // systemd has microsecond precision.
             Self::Second => ((text.parse::<f64>().ok()? * 1e6).round() as i64).checked_mul(1000),
             _ => text.parse().ok(),
         }

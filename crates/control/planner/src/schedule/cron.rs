@@ -1,7 +1,7 @@
-//! A cron expression, as in Debian's crontab(5), with seconds, `L`, `W` and `#` added.
+//! Cron expressions as in Debian's crontab(5), extended with seconds, `L`, `W` and `#`.
 //!
-//! Croner reads and matches the fields. Its search is not used: that goes on to the year 5000 for a day that never
-//! comes, and loses a time of `0 0-23/2 * * *` in spring.
+//! The `croner` crate parses and matches fields. Its search is not used, because it scans to the year 5000
+//! for an impossible date and drops an occurrence of `0 0-23/2 * * *` at the spring DST transition.
 
 use super::SyntaxError;
 use super::pattern::{Pattern, SECOND};
@@ -9,7 +9,7 @@ use croner::parser::CronParser;
 use croner::{CronPattern, Weekday};
 use jiff::civil::Date;
 
-/// The name of each field, and what it may hold.
+/// Name and allowed values of each field.
 const FIELDS: [(&str, &str); 6] = [
     ("second", "0 to 59"),
     ("minute", "0 to 59"),
@@ -26,14 +26,14 @@ pub(super) struct Cron {
 }
 
 impl Cron {
-    /// Reads five fields, six fields, or a name such as `@daily`.
+    /// Parses five fields, six fields, or a shorthand such as `@daily`.
     pub(super) fn parse(words: &[&str]) -> Result<Self, SyntaxError> {
         let texts = match *words {
             [name] => named(name)?,
             [minute, hour, day, month, weekday] => ["0", minute, hour, day, month, weekday],
             _ => words.try_into().map_err(|_| SyntaxError::CronFieldCount(words.len()))?,
         };
-        // Debian's cron looks only at the first character, so `*/2` is a star and `0-23/2` is none.
+        // Debian's cron checks only the first character, so `*/2` is a wildcard but `0-23/2` is not.
         let [second, minute, hour, day, _, weekday] = texts.map(|text| text.starts_with(['*', '?']));
         let parser = CronParser::builder().dom_and_dow(day || weekday).build();
         let cron = parser
@@ -54,7 +54,7 @@ fn named(name: &str) -> Result<[&'static str; 6], SyntaxError> {
     }
 }
 
-/// Croner's errors do not name the field, so each is tried alone.
+/// Finds the invalid field by parsing each one alone, since `croner` errors do not name it.
 fn wrong_field(texts: [&str; 6]) -> Option<SyntaxError> {
     let wrong = (0..6).find(|&index| {
         let mut alone = ["*"; 6];

@@ -1,9 +1,9 @@
-//! The nights when clocks change, and the moments that a pattern's times stand for.
+//! Converts wall-clock patterns to instants across DST transitions.
 //!
-//! | the time | fixed | with a star |
+//! | Wall-clock time | Fixed time | Wildcard |
 //! |---|---|---|
-//! | does not exist | at the moment of the change | left out |
-//! | occurs twice | in the first pass | in both passes |
+//! | Does not exist | Runs at the transition | Is skipped |
+//! | Occurs twice | Runs the first time | Runs both times |
 
 use super::pattern::Pattern;
 use jiff::civil::DateTime;
@@ -13,17 +13,17 @@ use jiff::{SignedDuration, Timestamp};
 const TICK: SignedDuration = SignedDuration::from_nanos(1);
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 
-/// One change of a zone's clocks.
+/// A change in a time zone's UTC offset.
 struct Transition {
     at: Timestamp,
-    /// What the clock would have shown then.
+    /// Wall-clock time of the transition under the old offset.
     from: DateTime,
-    /// What it shows instead.
+    /// Wall-clock time of the transition under the new offset.
     to: DateTime,
 }
 
 impl Transition {
-    /// All changes after a moment, in order.
+    /// Iterates over the transitions after `moment`.
     fn after(zone: &TimeZone, moment: Timestamp) -> impl Iterator<Item = Self> {
         zone.following(moment).filter_map(|transition| {
             let at = transition.timestamp();
@@ -37,23 +37,23 @@ impl Transition {
         (self.to..self.from).contains(&wall)
     }
 
-    /// The first time of a pattern that the clock jumps over.
+    /// Returns the pattern's first match that the transition skips.
     fn skips(&self, pattern: &dyn Pattern) -> Option<DateTime> {
         pattern.first(self.from, self.to.year()).filter(|&wall| wall < self.to)
     }
 }
 
-/// Early enough to see every change that still matters: no clock has gone back by more than a day.
+/// Subtracts a day, which covers every relevant transition: no zone has ever moved back by more.
 fn day_before(moment: Timestamp) -> Timestamp {
     moment.checked_sub(DAY).unwrap_or(moment)
 }
 
-/// The first moment of a pattern strictly after `after`.
+/// Returns the pattern's first occurrence strictly later than `after`.
 pub(super) fn next(pattern: &dyn Pattern, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
     let mut offset = zone.to_offset(after);
     let mut from = offset.to_datetime(after).checked_add(TICK).ok()?;
     let horizon = pattern.horizon(from.year());
-    // The first time on the wall since `from`. Each change on the way there may put another in its place.
+    // Start with the first wall-clock match, then adjust it for each transition before it.
     let mut wall = pattern.first(from, horizon);
     for change in Transition::after(zone, day_before(after)) {
         if change.at <= after {
@@ -78,7 +78,7 @@ pub(super) fn next(pattern: &dyn Pattern, zone: &TimeZone, after: Timestamp) -> 
     offset.to_timestamp(wall?).ok()
 }
 
-/// What a change did to the run of a pattern at `at`. Times left out before `since` are of no interest.
+/// Describes how a transition affected the occurrence at `at`, ignoring times skipped before `since`.
 pub(super) fn effect(
     pattern: &dyn Pattern,
     zone: &TimeZone,
@@ -104,12 +104,12 @@ pub(super) fn effect(
         }
         (next(pattern, zone, change.at.checked_sub(TICK).ok()?) == Some(at)).then(|| {
             let (date, from, to) = (lost.date(), clock(change.from), clock(change.to));
-            format!("clocks go forward on {date}: times from {from} until {to} do not exist and are left out")
+            format!("clocks go forward on {date}: times from {from} until {to} do not exist and are skipped")
         })
     })
 }
 
-/// A mark for `at` if it is the first run after a change, and within a day of it.
+/// Returns a note if `at` is the first occurrence after a transition and within a day of it.
 pub(super) fn mark(
     zone: &TimeZone,
     at: Timestamp,

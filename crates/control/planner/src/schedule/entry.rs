@@ -1,4 +1,4 @@
-//! An entry is one schedule in any of the forms, with its zone.
+//! A timetable entry: one schedule in any format, with its time zone.
 
 use super::calendar::{self, Calendar};
 use super::cron::Cron;
@@ -19,7 +19,7 @@ pub(super) struct Entry {
 #[derive(Debug, Clone, PartialEq)]
 enum Form {
     Cron(Box<Cron>),
-    /// Also one date without an offset, which may fall into a night when clocks change.
+    /// A calendar event. Also covers a single date without an offset, which may fall in a DST transition.
     Calendar(Box<Calendar>),
     Every {
         origin: Timestamp,
@@ -51,7 +51,7 @@ impl Entry {
         }
     }
 
-    /// `Err` says why there is no time after `now`.
+    /// Checks that the entry has an occurrence after `now`.
     pub(super) fn check(&self, now: Timestamp) -> Result<(), ScheduleError> {
         if self.next(now).is_some() {
             return Ok(());
@@ -74,7 +74,7 @@ impl Entry {
         Err(ScheduleError::NeverDue { entry: self.text.clone(), reason })
     }
 
-    /// Describes the time `at`, which is this entry's first after `since`.
+    /// Describes `at`, the entry's first occurrence after `since`.
     pub(super) fn describe(&self, since: Timestamp, at: Timestamp) -> UpcomingTime {
         let local = at.to_zoned_datetime(self.zone.clone()).strftime("%a %Y-%m-%d %H:%M:%S %Z").to_string();
         let effect = self.form.pattern().and_then(|pattern| dst::effect(pattern, &self.zone, since, at));
@@ -83,7 +83,7 @@ impl Entry {
     }
 }
 
-/// Removes the zone from the front or the end.
+/// Extracts a leading or trailing time zone from `words`.
 fn take_zone(words: &mut Vec<&str>) -> Result<Option<TimeZone>, SyntaxError> {
     let name =
         words.first().and_then(|word| word.strip_prefix("TZ=").or_else(|| word.strip_prefix("CRON_TZ=")));
@@ -139,7 +139,7 @@ impl Form {
         }
     }
 
-    /// `None` if the text does not look like one date.
+    /// Parses a single date. Returns `None` if `text` is in another format.
     fn date(text: &str) -> Option<Result<Self, SyntaxError>> {
         let (date, time) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00"));
         let full = date.starts_with(|sign: char| sign.is_ascii_digit()) && date.matches('-').count() == 2;

@@ -1,16 +1,16 @@
-//! The errors of schedules.
+//! Schedule parsing and validation errors.
 
 use super::{MAX_ENTRIES, MAX_ENTRY_BYTES};
 
 /// A name that is not in the time zone database.
 #[derive(Debug, thiserror::Error)]
-#[error("{0:?} is no time zone such as Europe/Berlin")]
+#[error("unknown time zone {0:?}: expected a name such as Europe/Berlin")]
 pub struct UnknownZone(pub(super) String);
 
-/// Why a schedule is invalid.
+/// An error from parsing or checking a schedule.
 #[derive(Debug, thiserror::Error)]
 pub enum ScheduleError {
-    /// It has too many entries.
+    /// The schedule has too many entries.
     #[error("a schedule may have at most {MAX_ENTRIES} entries")]
     TooManyEntries,
     /// An entry is too long.
@@ -22,33 +22,34 @@ pub enum ScheduleError {
     /// An entry does not parse.
     #[error("{entry:?}: {reason}")]
     Syntax {
-        /// The entry.
+        /// The entry as written.
         entry: String,
-        /// What is wrong with it.
+        /// The parse error.
         reason: SyntaxError,
     },
     /// An entry matches no time in the future.
-    #[error("{entry:?} names {reason}")]
+    #[error("{entry:?} will never run: {reason}")]
     NeverDue {
-        /// The entry.
+        /// The entry as written.
         entry: String,
-        /// Why it does not.
+        /// The reason that the entry has no future occurrence.
         reason: NeverDue,
     },
 }
 
-/// Why an entry does not parse.
+/// A syntax error in a schedule entry.
 #[derive(Debug, thiserror::Error)]
 pub enum SyntaxError {
-    /// It has none of the supported forms.
+    /// The entry matches none of the supported formats.
     #[error(
-        "expected a schedule such as \"30 2 * * *\", \"Mon..Fri 08:30\", \"daily\", \"@every 90s\" or \"2027-03-01 12:00\""
+        "expected a schedule such as \"30 2 * * *\", \"Mon..Fri 08:30\", \"daily\", \"@every 90s\" or \
+         \"2027-03-01 12:00\""
     )]
     UnknownForm,
-    /// Its time zone does not exist.
+    /// The time zone does not exist.
     #[error(transparent)]
     Zone(#[from] UnknownZone),
-    /// It has a time zone at both ends.
+    /// The entry has both a leading and a trailing time zone.
     #[error("expected one time zone, not two")]
     TwoZones,
     /// This argument of `@every` is invalid.
@@ -66,9 +67,10 @@ pub enum SyntaxError {
     /// The name after `@` is unknown.
     #[error("expected @hourly, @daily, @weekly, @monthly, @yearly, @every DURATION or @at DATE")]
     CronName,
-    /// A cron expression has this many fields.
+    /// A cron expression has the wrong number of fields.
     #[error(
-        "expected five fields (minute, hour, day of month, month, day of week) or six with the second first, not {0}"
+        "expected five fields (minute, hour, day of month, month, day of week) or six starting with \
+         seconds, got {0}"
     )]
     CronFieldCount(usize),
     /// A field of a cron expression is invalid.
@@ -76,9 +78,9 @@ pub enum SyntaxError {
     CronField {
         /// The name of the field.
         name: &'static str,
-        /// Its value.
+        /// The rejected value.
         text: String,
-        /// The values that it accepts.
+        /// Description of the accepted values.
         values: &'static str,
     },
     /// A cron expression is invalid, although each of its fields is valid.
@@ -93,41 +95,42 @@ pub enum SyntaxError {
     /// This time in a calendar expression is invalid.
     #[error("time {0:?}: expected HOUR:MINUTE or HOUR:MINUTE:SECOND")]
     Time(String),
-    /// This word follows the time of a calendar expression.
+    /// A calendar expression has unexpected text after the time.
     #[error("expected only a time zone after the time, not {0:?}")]
     TrailingWord(String),
     /// A field of a calendar expression is invalid.
     #[error(
-        "{name} {text:?}: expected {low} to {high}, or forms such as *, A..B, A/STEP and A,B (steps are at least 1)"
+        "{name} {text:?}: expected {low} to {high}, or forms such as *, A..B, A/STEP and A,B (steps are at \
+         least 1)"
     )]
     CalendarField {
         /// The name of the field.
         name: &'static str,
-        /// Its value.
+        /// The rejected value.
         text: String,
-        /// The minimum.
+        /// Smallest accepted value.
         low: i64,
-        /// The maximum.
+        /// Largest accepted value.
         high: i64,
     },
 }
 
-/// Why an entry matches no time in the future.
+/// The reason that an entry has no future occurrence.
 #[derive(Debug, thiserror::Error)]
 pub enum NeverDue {
     /// The next time is beyond the range of timestamps.
-    #[error("a time that never comes: the interval is too long")]
+    #[error("the interval is too long")]
     IntervalTooLong,
-    /// Its only time is in the past.
-    #[error("a time that is past")]
+    /// The only occurrence is in the past.
+    #[error("the time is in the past")]
     Past,
-    /// All of its times are in the past.
-    #[error("only times that are past")]
+    /// All occurrences are in the past.
+    #[error("all occurrences are in the past")]
     AllPast,
-    /// Its day does not exist, such as February 30.
-    #[error("a time that never comes: none of its months has such a day of month and day of week")]
+    /// The day does not exist, such as February 30.
+    #[error("no date matches its month, day of month and day of week")]
     NoSuchDay,
-    /// The change to daylight saving time skips all of its times.
-    #[error("a time that never comes: clocks go forward over that hour")]
+    /// Every occurrence falls in the hour skipped by daylight saving time.
+    #[error("that hour is skipped when clocks go forward")]
     SkippedHour,
 }

@@ -1,32 +1,33 @@
-//! A pattern is a set of times on the wall clock, in no zone.
+//! Patterns: sets of wall-clock times, independent of any time zone.
 
 use jiff::civil::{Date, DateTime, Time};
 
 /// A second in nanoseconds.
 pub(super) const SECOND: i64 = 1_000_000_000;
 
-/// The rarest day is 29 February on a given weekday: it comes every 28 years, and after 40 around 2100.
+/// Search horizon. The rarest date, February 29 on a given weekday, recurs every 28 years, or after 40
+/// around 2100.
 const MAX_SEARCH_YEARS: i16 = 40;
 
-/// What each field allows.
+/// A matcher for the fields of a date and time.
 pub(super) trait Pattern {
-    /// Whether no field of the time of day begins with a star.
+    /// Returns whether no time-of-day field starts with a wildcard.
     fn is_fixed(&self) -> bool;
-    /// The last year, if years are named.
+    /// Returns the last matching year, or `None` if years are unrestricted.
     fn last_year(&self) -> Option<i16>;
     fn has_month(&self, year: i16, month: i8) -> bool;
     fn has_day(&self, date: Date) -> bool;
     fn has_hour(&self, hour: i8) -> bool;
     fn has_minute(&self, minute: i8) -> bool;
-    /// The first point of a minute that is not before `from`, both in nanoseconds.
+    /// Returns the first matching offset within a minute at or after `from`, in nanoseconds.
     fn first_in_minute(&self, from: i64) -> Option<i64>;
 
-    /// The year after which a search that begins in `year` may give up.
+    /// Returns the last year to search when starting from `year`.
     fn horizon(&self, year: i16) -> i16 {
         self.last_year().unwrap_or(year + MAX_SEARCH_YEARS)
     }
 
-    /// The first time that is not before `from`, up to the end of the year `horizon`.
+    /// Returns the first match at or after `from`, searching through the year `horizon`.
     fn first(&self, from: DateTime, horizon: i16) -> Option<DateTime> {
         let (mut date, mut earliest) = (from.date(), from.time());
         while date.year() <= horizon {
@@ -42,7 +43,7 @@ pub(super) trait Pattern {
         None
     }
 
-    /// The first time of day that is not before `from`.
+    /// Returns the first matching time of day at or after `from`.
     fn first_in_day(&self, from: Time) -> Option<Time> {
         let passed = i64::from(from.second()) * SECOND + i64::from(from.subsec_nanosecond());
         for hour in (from.hour()..24).filter(|&hour| self.has_hour(hour)) {

@@ -1,4 +1,4 @@
-//! Tables of times. Columns are separated by `|`.
+//! Table-driven schedule tests. Columns are separated by `|`.
 
 use super::*;
 
@@ -16,7 +16,7 @@ fn rows<const N: usize>(table: &str) -> impl Iterator<Item = [&str; N]> {
     table.trim().lines().map(|row| row.split('|').map(str::trim).collect::<Vec<_>>().try_into().expect(row))
 }
 
-/// A row has a schedule, a moment, and a part of each of the next local times.
+/// Checks rows that list a schedule, a start time, and a substring of each following local occurrence.
 fn assert_times(table: &str) {
     for [text, after, parts] in rows(table) {
         let parts: Vec<_> = parts.split(", ").collect();
@@ -89,7 +89,7 @@ fn days_follow_the_calendar() {
     );
 }
 
-/// Compares with a clock that is read each minute, as a cron daemon does it.
+/// Compares against polling the clock every minute, as a cron daemon does.
 #[test]
 fn the_next_time_does_not_depend_on_from_where_one_asks() {
     let minute = Duration::from_mins(1);
@@ -136,7 +136,7 @@ fn the_nights_are_marked() {
         30 * * * *   | 2027-10-31T00:00Z | first pass
         30 * * * *   | 2027-10-31T01:00Z | second pass
         30 * * * *   | 2027-10-31T02:00Z |
-        */20 2 * * 0 | 2027-03-27T12:00Z | 2027-03-28: times from 02:00 until 03:00 do not exist and are left out
+        */20 2 * * 0 | 2027-03-27T12:00Z | 2027-03-28: times from 02:00 until 03:00 do not exist and are skipped
         */20 2 * * * | 2027-03-29T00:00Z |
         12:00        | 2027-03-27T00:00Z |
         12:00        | 2027-03-28T00:00Z | first run after clocks go forward
@@ -185,13 +185,13 @@ fn refusals_quote_the_entry_and_say_why() {
         @at daily          | one date
         @reboot            | @daily
         soon               | such as
-        daily Mars/Olympus | no time zone
-        TZ=localtime daily | no time zone
+        daily Mars/Olympus | unknown time zone
+        TZ=localtime daily | unknown time zone
         TZ=UTC daily UTC   | not two
-        0 0 30 2 *         | never comes: none of its months
-        2100-02-29 12:00   | never comes: none of its months
-        * 2 * 3 0L         | never comes: clocks go forward
-        every 99999999h    | never comes
+        0 0 30 2 *         | will never run: no date matches
+        2100-02-29 12:00   | will never run: no date matches
+        * 2 * 3 0L         | will never run: that hour is skipped
+        every 99999999h    | will never run
         2020..2026-*-*     | past
         2026-03-01T00:00Z  | past"#;
     for [text, part] in rows(table) {
@@ -204,7 +204,9 @@ fn refusals_quote_the_entry_and_say_why() {
             "{reason}"
         );
     }
-    assert!(Schedule::parse("0 0 30 2 *", &TimeZone::UTC).unwrap_err().to_string().contains("never comes"));
+    assert!(
+        Schedule::parse("0 0 30 2 *", &TimeZone::UTC).unwrap_err().to_string().contains("will never run")
+    );
     assert!(parse(&"daily;".repeat(100)).is_ok());
     assert!(parse(&"daily;".repeat(101)).is_err());
     assert!(parse(&"é".repeat(10_000)).unwrap_err().to_string().len() < 200);

@@ -1,7 +1,7 @@
-//! Turns: while tasks of several owners wait, the owner with the smallest share places next.
+//! Fair sharing: when several owners have pending tasks, the one with the smallest share schedules next.
 //!
-//! Each turn costs a look at the nodes. So turns grow: an owner places an eighth of what it has got in this plan, and at least
-//! one task. That is also by how much it can get ahead.
+//! Each turn scans the nodes, so turns grow to limit the cost: an owner schedules an eighth as many tasks as
+//! it already has in this plan, and at least one. This also bounds how far an owner can get ahead.
 
 use super::node_cache::NodeCache;
 use super::preempt::Claims;
@@ -12,15 +12,16 @@ use crate::table::Handle;
 use gantry_model::id::ServiceId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// A turn is this part of the turns before it.
+/// An owner's turn size is its number of placements so far divided by this value.
 const TURN_SIZE_DIVISOR: usize = 8;
 
-/// Places all groups, which are sorted by their urgency: first those of services, then those of jobs.
+/// Schedules all groups, services before jobs. `groups` must be sorted by priority.
 pub fn take(draft: &mut Draft<'_>, field: &mut NodeCache, groups: Vec<(ServiceId, Group)>) {
     let waiting: Vec<Vec<Handle>> = groups.iter().map(|(_, group)| group.all().collect()).collect();
     let is_job = |(_, group): &(ServiceId, Group)| group.first(draft).is_some_and(|task| task.work.is_some());
     let (jobs, mut services): (Vec<_>, Vec<_>) = groups.into_iter().partition(is_job);
-    // What the scaler adds must not take the part of the quota that a crashed task of a steady service has left.
+    // Schedule autoscaled services last, so that they cannot take the quota freed by another service's
+    // crashed task.
     services
         .sort_by_cached_key(|(id, _)| draft.state.service(id).is_some_and(|service| service.scale.is_some()));
     let mut claims = Claims::default();

@@ -1,4 +1,4 @@
-//! Filters: each stands for one reason why a task cannot run on a node.
+//! Scheduling filters, each of which checks one requirement against a node.
 
 use super::generic;
 use crate::allocator::{joined_by, network_of};
@@ -15,48 +15,47 @@ use gantry_model::task::{Task, TaskState};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
-/// How the status of a task begins that no node can take.
+/// Prefix of the status error for an unschedulable task.
 pub const NO_NODE: &str = "no suitable node";
 
-/// A port of a node.
+/// A host port.
 type Port = (Transport, u16);
 
-/// The requirements of a task on its node. Two services with equal requirements differ only if they limit
-/// their replicas on a node.
+/// A task's scheduling requirements. Equality ignores the service unless it limits replicas per node.
 #[derive(Debug, Clone)]
 pub struct Requirements {
     service: ServiceId,
-    /// The kind of node that is needed.
+    /// Requirements that do not depend on node load.
     pub kind: NodeKind,
-    /// Billionths of a CPU.
+    /// Reserved CPU, in billionths of a core.
     pub nano_cpus: i64,
-    /// Bytes.
+    /// Reserved memory, in bytes.
     pub memory_bytes: i64,
-    /// Generic resources.
+    /// Reserved generic resources, such as GPUs.
     pub generic: Vec<GenericResource>,
-    /// `None` if the constraints are invalid. Then no node meets them.
+    /// Placement constraints, or `None` if they are invalid and match no node.
     pub constraints: Option<Constraints>,
     platforms: Vec<NodePlatform>,
     ports: Vec<Port>,
-    /// Most tasks of the service on one node; 0 means no limit.
+    /// Maximum number of the service's tasks per node, or 0 for no limit.
     pub max_replicas: u64,
-    /// Whose reserved nodes it may use. `None`: its orchestrator has chosen the node.
+    /// Owner whose dedicated nodes the task may use, or `None` if the orchestrator already chose the node.
     owner: Option<String>,
 }
 
-/// What a node must have, whatever else is placed on it. During one plan, the same nodes meet equal kinds.
+/// Load-independent node requirements. The set of matching nodes is constant within a plan.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct NodeKind {
     constraints: Vec<String>,
     platforms: Vec<(String, String)>,
     plugins: Vec<(&'static str, String)>,
     devices: Vec<DeviceRequest>,
-    /// Services of which a task must run on the node.
+    /// Services that must have a running task on the node.
     colocation: Vec<String>,
 }
 
 impl NodeKind {
-    /// Whether every node is of this kind.
+    /// Returns whether every node matches.
     pub fn is_any(&self) -> bool {
         self.constraints.is_empty()
             && self.platforms.is_empty()
@@ -67,7 +66,7 @@ impl NodeKind {
 }
 
 impl Requirements {
-    /// The values that decide which nodes meet these requirements at a given time.
+    /// Returns the fields used for equality and hashing.
     fn key(&self) -> (&NodeKind, [i64; 2], &[GenericResource], &[Port], u64) {
         (&self.kind, [self.nano_cpus, self.memory_bytes], &self.generic, &self.ports, self.max_replicas)
     }
@@ -92,7 +91,7 @@ impl std::hash::Hash for Requirements {
 }
 
 impl Requirements {
-    /// The requirements of a task.
+    /// Collects a task's requirements.
     pub fn for_task(state: &State, task: &Task) -> Self {
         let reserved = task.spec.reserved().unwrap_or_default();
         let placement = &task.spec.placement;
@@ -123,39 +122,39 @@ impl Requirements {
 }
 
 impl Requirements {
-    /// Whether these free resources are enough.
+    /// Returns whether the reservations fit in the given free CPU and memory.
     pub fn fit_into(&self, nano_cpus: i64, memory_bytes: i64) -> bool {
         (self.nano_cpus <= 0 || nano_cpus >= self.nano_cpus)
             && (self.memory_bytes <= 0 || memory_bytes >= self.memory_bytes)
     }
 
-    /// Whether enough generic resources are free on a node.
+    /// Returns whether a node has enough free generic resources.
     pub fn find_generic(&self, seen: NodeWithLoad<'_>) -> bool {
         generic::share(&self.generic, seen).is_some()
     }
 
-    /// The kinds and names of the plug-ins that a node lacks.
+    /// Returns the kind and name of each required plugin that `node` lacks.
     fn plugins_missing_on(&self, node: &Node) -> impl Iterator<Item = &(&'static str, String)> {
         self.kind.plugins.iter().filter(|(kind, name)| !has_plugin(node, kind, name))
     }
 
-    /// Forgets an owner for whom no node is reserved. Then what is learned for one owner serves all of them.
+    /// Clears the owner unless it has dedicated nodes, so that cached results can be shared between owners.
     pub fn forget_owner(&mut self, with_nodes: &HashSet<String>) {
         self.owner.iter_mut().filter(|owner| !with_nodes.contains(*owner)).for_each(String::clear);
     }
 
-    /// Whether a node is not reserved for somebody else.
+    /// Returns `false` if `node` is dedicated to another owner.
     pub fn may_use(&self, node: &Node) -> bool {
         self.owner.as_deref().is_none_or(|owner| node.owner().is_none_or(|own| own == owner))
     }
 
-    /// Whether the task publishes ports of its node.
+    /// Returns whether the task publishes host ports.
     pub fn has_ports(&self) -> bool {
         !self.ports.is_empty()
     }
 }
 
-/// The services with whose containers the task shares something.
+/// Returns the services whose containers the task shares namespaces or volumes with.
 fn colocation(task: &Task) -> Vec<String> {
     host_options(task).flat_map(HostOptions::companions).map(str::to_owned).collect()
 }
@@ -164,7 +163,8 @@ fn host_options(task: &Task) -> impl Iterator<Item = &HostOptions> {
     task.spec.container_spec.iter().filter_map(|container| container.host.as_deref())
 }
 
-/// Plug-ins that the task's mounts, log driver and networks name, without those that every engine has.
+/// Returns the plugins required by a task's mounts, log driver and networks, excluding those that every
+/// engine has.
 fn plugins(state: &State, task: &Task) -> Vec<(&'static str, String)> {
     let mut plugins = Vec::new();
     let mounts = task.spec.container_spec.iter().flat_map(|container| &container.mounts);
@@ -191,19 +191,19 @@ fn plugins(state: &State, task: &Task) -> Vec<(&'static str, String)> {
 pub struct NodeWithLoad<'s> {
     /// The state that the node comes from.
     pub state: &'s State,
-    /// The node.
+    /// The node being evaluated.
     pub node: &'s Node,
-    /// The resources that its tasks use.
+    /// Resources held by the node's tasks, if it has any.
     pub load: Option<&'s NodeLoad>,
 }
 
 impl<'s> NodeWithLoad<'s> {
-    /// A node with its load in this state.
+    /// Looks up a node's load in `state`.
     pub fn new(state: &'s State, node: &'s Node) -> Self {
         Self { state, node, load: state.load_of(&node.id) }
     }
 
-    /// Whether a task of this service runs on it, and is meant to.
+    /// Returns whether the node has a running task of `service` that is not being stopped.
     fn runs(self, service: &str) -> bool {
         let Some(service) = self.state.service_named(service) else { return false };
         self.state.tasks_of_node(&self.node.id).any(|task| {
@@ -212,7 +212,7 @@ impl<'s> NodeWithLoad<'s> {
         })
     }
 
-    /// How many tasks of a service are meant to run on it.
+    /// Counts a service's live tasks on the node.
     fn count_of(self, service: &ServiceId) -> u64 {
         let counts = |task: &&Arc<Task>| {
             task.service_id == *service && task.call().is_none() && holds_resources(task) && is_live(task)
@@ -221,14 +221,14 @@ impl<'s> NodeWithLoad<'s> {
     }
 }
 
-/// One reason why a task cannot run on a node. The first one that applies is reported.
+/// A reason that a task cannot run on a node. Only the first that applies is reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Filter {
     /// The node is down, paused or drained.
     Ready,
     /// The node is reserved for another owner.
     Reserved,
-    /// The node has not enough unreserved CPU, memory or generic resources.
+    /// The node has insufficient unreserved CPU, memory or generic resources.
     Resources,
     /// The node lacks a driver for volumes, logs or networks.
     Plugins,
@@ -236,13 +236,14 @@ pub enum Filter {
     Devices,
     /// The node does not meet a constraint.
     Constraints,
-    /// The node has another operating system or architecture.
+    /// The node's operating system or architecture does not match.
     Platform,
-    /// The node runs no task of a service with which this one shares a network, for example.
+    /// The node has no running task of a service that this task must share with, such as for its network
+    /// namespace.
     Colocation,
-    /// A port of the node is already taken.
+    /// A requested host port is in use.
     HostPorts,
-    /// The node already has as many tasks of the service as the specification allows.
+    /// The node has reached the service's maximum replicas per node.
     MaxReplicas,
 }
 
@@ -265,7 +266,7 @@ impl Filter {
     pub const STATIC: [Self; 5] =
         [Self::Plugins, Self::Devices, Self::Constraints, Self::Platform, Self::Colocation];
 
-    /// Whether the node passes this filter.
+    /// Returns whether the node passes this filter.
     pub fn passes(self, needs: &Requirements, seen: NodeWithLoad<'_>) -> bool {
         let NodeWithLoad { node, load, .. } = seen;
         match self {
@@ -292,7 +293,7 @@ impl Filter {
         }
     }
 
-    /// The reason in Docker's words.
+    /// Formats the rejection reason, in Docker's wording where it has one.
     fn reason(self, nodes: usize) -> String {
         let on = if nodes == 1 { "1 node".to_owned() } else { format!("{nodes} nodes") };
         match self {
@@ -303,7 +304,7 @@ impl Filter {
             Self::Devices => format!("requested devices not available on {on}"),
             Self::Constraints => format!("scheduling constraints not satisfied on {on}"),
             Self::Platform => format!("unsupported platform on {on}"),
-            Self::Colocation => format!("no running task of the service whose container it shares on {on}"),
+            Self::Colocation => format!("required co-located service not running on {on}"),
             Self::HostPorts => format!("host-mode port already in use on {on}"),
             Self::MaxReplicas => "max replicas per node limit exceed".to_owned(),
         }
@@ -316,22 +317,22 @@ fn has_resources(needs: &Requirements, node: &Node, load: Option<&NodeLoad>) -> 
     needs.fit_into(has.nano_cpus.saturating_sub(cpus), has.memory_bytes.saturating_sub(memory))
 }
 
-/// Whether a node has a plug-in. If an engine lists none of this kind, it is assumed to have the plug-in.
+/// Returns whether a node has a plugin. An engine that lists no plugins of this kind is assumed to have it.
 fn has_plugin(node: &Node, kind: &str, name: &str) -> bool {
     let mut listed = node.description.engine.plugins.iter().filter(|plugin| plugin.r#type == kind).peekable();
     listed.peek().is_none() || listed.any(|plugin| is_named(plugin, name))
 }
 
-/// How many nodes each filter rejected.
+/// Counts of rejected nodes, by filter.
 #[derive(Debug, Clone, Default)]
 pub struct Failures {
     counts: BTreeMap<Filter, usize>,
-    /// The plug-ins for whose lack a node was rejected.
+    /// Missing plugins that caused a rejection.
     plugins: BTreeSet<(&'static str, String)>,
 }
 
 impl Failures {
-    /// Counts one more node.
+    /// Records that `filter` rejected `node`.
     pub fn count(&mut self, filter: Filter, needs: &Requirements, node: &Node) {
         *self.counts.entry(filter).or_default() += 1;
         if filter == Filter::Plugins {
@@ -339,7 +340,7 @@ impl Failures {
         }
     }
 
-    /// The sentence for the task's status, with the most frequent reason first.
+    /// Formats the task's status error, with the most frequent reason first.
     pub fn explain(&self) -> String {
         if self.counts.is_empty() {
             return NO_NODE.to_owned();

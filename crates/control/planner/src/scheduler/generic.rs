@@ -1,4 +1,4 @@
-//! Generic resources: what nodes offer besides processors and memory. A task has its share until it ends.
+//! Allocation of generic resources, such as GPUs. A task holds its allocation until it terminates.
 
 use super::filter::NodeWithLoad;
 use crate::index::holds_resources;
@@ -6,7 +6,7 @@ use crate::state::State;
 use gantry_model::service::GenericResource;
 use gantry_model::task::Task;
 
-/// So many holders are named in the status of a waiting task.
+/// Maximum number of current holders listed in a pending task's status.
 const MAX_LISTED_HOLDERS: usize = 5;
 
 fn holders(seen: NodeWithLoad<'_>) -> impl Iterator<Item = &Task> {
@@ -14,7 +14,7 @@ fn holders(seen: NodeWithLoad<'_>) -> impl Iterator<Item = &Task> {
     tasks.filter(|task| !task.assigned_generic_resources.is_empty() && holds_resources(task))
 }
 
-/// Takes what is wanted out of a list, as far as it is there.
+/// Removes and returns as much of `wanted` as `free` contains.
 fn take(free: &mut Vec<GenericResource>, wanted: &GenericResource) -> Vec<GenericResource> {
     let (mut left, mut taken) = (wanted.count(), Vec::new());
     free.retain_mut(|one| {
@@ -35,7 +35,7 @@ fn take(free: &mut Vec<GenericResource>, wanted: &GenericResource) -> Vec<Generi
     taken
 }
 
-/// What a task with these reservations would get on a node; `None`: not enough is free.
+/// Returns the generic resources that a node would allocate for `wanted`, or `None` if too few are free.
 pub fn share(wanted: &[GenericResource], seen: NodeWithLoad<'_>) -> Option<Vec<GenericResource>> {
     if wanted.is_empty() {
         return Some(Vec::new());
@@ -44,7 +44,7 @@ pub fn share(wanted: &[GenericResource], seen: NodeWithLoad<'_>) -> Option<Vec<G
     for held in holders(seen).flat_map(|task| &task.assigned_generic_resources) {
         take(&mut free, held);
     }
-    // A wish for any must not take what another wish names.
+    // Serve named requests first, so that a request by count cannot take their resources.
     let (named, any): (Vec<_>, Vec<_>) = wanted.iter().partition(|one| one.name().is_some());
     let mut share = Vec::new();
     for one in named.into_iter().chain(any) {
@@ -57,7 +57,8 @@ pub fn share(wanted: &[GenericResource], seen: NodeWithLoad<'_>) -> Option<Vec<G
     Some(share)
 }
 
-/// What a waiting task is told about the kinds that it wants: who has them, or that nobody offers them.
+/// Returns a status suffix that lists the tasks holding the requested resources, or states that no node
+/// offers them.
 pub fn explain<'s>(state: &'s State, wanted: &[GenericResource], nodes: &[NodeWithLoad<'s>]) -> String {
     let most = |kind: &str| {
         let offered = state.nodes().iter().map(|node| &node.description.resources.generic_resources);
@@ -78,7 +79,7 @@ pub fn explain<'s>(state: &'s State, wanted: &[GenericResource], nodes: &[NodeWi
     said.sort();
     if said.len() > MAX_LISTED_HOLDERS {
         let more = said.split_off(MAX_LISTED_HOLDERS).len();
-        said.push(format!("{more} more are taken"));
+        said.push(format!("{more} more in use"));
     }
     let rate = |kbit: i64| gantry_model::rate::format(kbit.unsigned_abs().saturating_mul(1000));
     let missing =
@@ -87,7 +88,7 @@ pub fn explain<'s>(state: &'s State, wanted: &[GenericResource], nodes: &[NodeWi
             (0, true) => Some(format!("no node offers {} (start a daemon with --network-rate)", one.kind())),
             (0, false) => Some(format!("no node offers {}", one.kind())),
             (most, true) => Some(format!(
-                "its class promises {} ({}), and no node can promise more than {}",
+                "its QoS class guarantees {} ({}), but no node can guarantee more than {}",
                 rate(one.count()),
                 one.kind().trim_end_matches("-kbit"),
                 rate(most)

@@ -1,7 +1,7 @@
 //! Chooses the node for a task whose own volumes do not exist yet.
 //!
-//! The choice is final, and affects other services. If a backup service mounts the volumes of two databases, it can
-//! run only if both databases were placed on one node that meets its constraints.
+//! The choice is final, and affects other services. If a backup service mounts the volumes of two databases,
+//! it can run only if both databases were placed on one node that meets its constraints.
 
 use crate::application;
 use crate::constraint::Constraints;
@@ -14,16 +14,16 @@ use gantry_model::task::Task;
 use gantry_resources::application::{Application, LABEL_STACK};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The services of a task's application that must run on its node, because they share a volume or a namespace with
-/// it, directly or through others.
+/// The services of a task's application that must run on its node, because they share a volume or a namespace
+/// with it, directly or through others.
 #[derive(Debug)]
 pub struct Neighbors {
-    /// The node of one of their volumes or host paths.
+    /// The node that already holds one of the services' volumes or host paths, if any.
     node: Option<NodeId>,
     constraints: Option<Constraints>,
 }
 
-/// The volumes of a service, and the services in whose namespaces it runs.
+/// Returns a service's co-location keys: volumes (`true`) and services with shared namespaces (`false`).
 fn links(spec: &ServiceSpec) -> impl Iterator<Item = (bool, &str)> {
     let template = &spec.task_template;
     let mounts = template.mounts().iter().filter(|mount| mount.is_node_bound() && !mount.source.is_empty());
@@ -33,10 +33,11 @@ fn links(spec: &ServiceSpec) -> impl Iterator<Item = (bool, &str)> {
 }
 
 impl Neighbors {
-    /// Returns `None` if nothing restricts the task's node.
+    /// Finds a task's neighbors. Returns `None` if none restrict its placement.
     pub fn for_task(state: &State, task: &Task) -> Option<Self> {
         let stack = task.service_labels.get(LABEL_STACK).filter(|_| task.slot == 1 && task.work.is_none())?;
-        // A deployment creates services in the order of their dependencies, so some exist only in the application.
+        // A deployment creates services in the order of their dependencies, so some exist only in the
+        // application.
         let planned =
             state.resources().get::<Application>(stack).into_iter().flat_map(|it| it.spec.services.values());
         let all = application::services(state, stack)
@@ -68,7 +69,7 @@ impl Neighbors {
         })
     }
 
-    /// Whether they could run on a node.
+    /// Returns whether all neighbors could run on `node`.
     pub fn accept(&self, node: &Node) -> bool {
         match &self.node {
             Some(bound) => *bound == node.id,

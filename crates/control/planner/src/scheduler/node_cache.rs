@@ -1,7 +1,7 @@
-//! The field: the nodes as the scheduler sees them during one plan, with cached facts about them.
+//! The scheduler's view of the nodes during one planning pass.
 //!
-//! Many services ask the same questions, so their answers are worked out once: which nodes meet a list of
-//! constraints, how nodes lie in the tree of some labels, and that nothing of a certain size fits anywhere.
+//! It caches results that many services share: the nodes that match a set of constraints, the spread tree for
+//! a list of labels, and the requirements that fit nowhere.
 
 use super::filter::{Filter, NodeKind, NodeWithLoad, Requirements};
 use super::order::{NodeOrder, NodeSet};
@@ -16,41 +16,39 @@ use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The nodes that accept tasks, with their free resources, ordered by their number of tasks. A node's
-/// position in `nodes` is called its place.
+/// The schedulable nodes with their free resources and task counts. A `place` is an index into `nodes`.
 pub struct NodeCache {
-    /// The nodes, sorted by id.
+    /// The nodes, sorted by ID.
     pub nodes: Vec<Arc<Node>>,
     /// The free resources of each node.
     pub spare: Vec<FreeResources>,
     /// The nodes that take tasks only when the others are full.
     pub reserve: NodeSet,
-    /// The nodes that are reserved for an owner.
+    /// The nodes dedicated to an owner.
     pub owned: NodeSet,
-    /// These owners.
+    /// The owners that have dedicated nodes.
     pub owners: HashSet<String>,
-    /// What the owners have; `None` if nothing has an owner.
+    /// Per-owner usage, or `None` if nothing has an owner.
     pub ledger: Option<Ledger>,
-    /// The places of the nodes, ordered by their number of tasks.
+    /// Node indexes, ordered by task count.
     pub order: NodeOrder,
     index_of: HashMap<NodeId, usize>,
     shapes: HashMap<Vec<String>, Rc<Shape>>,
     suited: HashMap<NodeKind, Suitability>,
     /// Number of tasks placed so far.
     pub placements: usize,
-    /// Requirements that no node meets, with the reason, and the number of tasks that had been placed when
-    /// this was found.
+    /// Requirements that no node meets, each with the value of `placements` at the time and the reason.
     hopeless: HashMap<Requirements, (usize, String)>,
 }
 
 /// The free resources of a node.
 #[derive(Debug, Clone, Copy)]
 pub struct FreeResources {
-    /// Billionths of a CPU.
+    /// Free CPU, in billionths of a core.
     pub nano_cpus: i64,
-    /// Bytes.
+    /// Free memory, in bytes.
     pub memory_bytes: i64,
-    /// Number of tasks that are meant to run there.
+    /// Number of live tasks on the node.
     pub active: u32,
 }
 
@@ -69,7 +67,7 @@ impl FreeResources {
 }
 
 impl NodeCache {
-    /// A field of the nodes that accept tasks now.
+    /// Builds the cache from the nodes that currently accept tasks.
     pub fn new(draft: &Draft<'_>) -> Self {
         let mut nodes: Vec<Arc<Node>> =
             draft.state.nodes().iter().filter(|node| is_open(node)).cloned().collect();
@@ -103,22 +101,22 @@ impl NodeCache {
         }
     }
 
-    /// The place of a node, if it accepts tasks.
+    /// Returns a node's index, or `None` if it does not accept tasks.
     pub fn index_of(&self, node: &NodeId) -> Option<usize> {
         self.index_of.get(node).copied()
     }
 
-    /// A number that sorts owners by their shares.
+    /// Returns a sort key that orders owners by share.
     pub fn rank(&self, state: &State, owner: &str) -> u64 {
         self.ledger.as_ref().map_or(0, |ledger| ledger.rank(state, owner))
     }
 
-    /// Keeps the room of a node from the tasks that follow in this plan.
+    /// Withholds a node's free capacity for the rest of the plan.
     pub fn close(&mut self, place: usize) {
         self.spare[place] = FreeResources { nano_cpus: 0, memory_bytes: 0, ..self.spare[place] };
     }
 
-    /// Whether a task would take room that is kept from it.
+    /// Returns whether a task would need capacity that is being withheld on `node`.
     pub fn is_closed(&self, node: &NodeId, needs: &Requirements) -> bool {
         let spare = self.index_of(node).map(|place| self.spare[place]);
         spare.is_some_and(|spare| !needs.fit_into(spare.nano_cpus, spare.memory_bytes))
@@ -133,7 +131,7 @@ impl NodeCache {
         self.placements += 1;
     }
 
-    /// Counts a task that could have no other node.
+    /// Accounts for a task that was pinned to `node`.
     pub fn count(&mut self, node: &NodeId, needs: &Requirements) {
         if let Some(place) = self.index_of(node) {
             let before = self.spare[place].active;
@@ -149,7 +147,7 @@ impl NodeCache {
         self.order.put(self.spare[place].active, place);
     }
 
-    /// The tree of nodes over the values of some labels.
+    /// Returns the cached spread tree for `labels`.
     pub fn shape(&mut self, labels: &[String]) -> Rc<Shape> {
         if let Some(shape) = self.shapes.get(labels) {
             return Rc::clone(shape);
@@ -159,7 +157,7 @@ impl NodeCache {
         shape
     }
 
-    /// Takes out the known answers for a kind of node. The caller returns them with [`NodeCache::learn`].
+    /// Takes the cached filter results for `kind`. The caller puts them back with [`NodeCache::learn`].
     pub fn suited(&mut self, kind: &NodeKind) -> Suitability {
         if kind.is_any() {
             return Suitability::default();
@@ -170,20 +168,20 @@ impl NodeCache {
         })
     }
 
-    /// Stores the known answers for a kind of node.
+    /// Caches the filter results for `kind`.
     pub fn learn(&mut self, kind: &NodeKind, suited: Suitability) {
         if !kind.is_any() {
             self.suited.insert(kind.clone(), suited);
         }
     }
 
-    /// Whether it is already known that no node meets these requirements. That stays true, because nodes only
-    /// get fuller during a plan.
+    /// Returns whether `needs` is already known to fit nowhere. The result stays valid because free capacity
+    /// only shrinks during a plan.
     pub fn is_hopeless(&self, needs: &Requirements) -> bool {
         self.hopeless.contains_key(needs)
     }
 
-    /// Why no node is left: how many nodes each filter rejected.
+    /// Returns the "no suitable node" message for `needs` and caches it.
     pub fn explain(&mut self, draft: &Draft<'_>, needs: &Requirements) -> String {
         if let Some((placements, reason)) = self.hopeless.get(needs)
             && *placements == self.placements
@@ -198,7 +196,7 @@ impl NodeCache {
     }
 }
 
-/// Which nodes are of the right kind, as far as they were checked.
+/// Memoized results of the static filters, by node.
 #[derive(Debug, Default)]
 pub struct Suitability {
     known: NodeSet,
@@ -206,7 +204,7 @@ pub struct Suitability {
 }
 
 impl Suitability {
-    /// Whether a node is of the right kind.
+    /// Returns whether a node passes the static filters.
     pub fn has(&mut self, needs: &Requirements, draft: &Draft<'_>, node: &Node, place: usize) -> bool {
         if needs.kind.is_any() {
             return needs.constraints.is_some();

@@ -1,13 +1,12 @@
-//! The nodes in the order of their number of tasks: one row of bits for each number, with one bit for each
-//! node.
+//! Orders nodes by task count, using one bitset of nodes per count.
 //!
-//! Most nodes of a cluster have about the same number of tasks, so there are few rows. Moving a node to
-//! another row clears one bit and sets another.
+//! Most nodes have similar counts, so there are few bitsets. Changing a node's count clears one bit and sets
+//! another.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// A set of places.
+/// A bitset of node indexes.
 #[derive(Debug, Clone, Default)]
 pub struct NodeSet {
     words: Vec<u64>,
@@ -15,22 +14,22 @@ pub struct NodeSet {
 }
 
 impl NodeSet {
-    /// An empty set, with room for this many places.
+    /// Creates an empty set for `of` nodes.
     pub fn none(of: usize) -> Self {
         Self { words: vec![0; of.div_ceil(64)], count: 0 }
     }
 
-    /// Whether there is no place in the set.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Whether a place is in the set.
+    /// Returns whether the set contains a node index.
     pub fn has(&self, place: usize) -> bool {
         self.words.get(place / 64).is_some_and(|word| word >> (place % 64) & 1 == 1)
     }
 
-    /// Adds a place. Returns whether it is new.
+    /// Adds a node index and returns whether it was newly inserted.
     pub fn put(&mut self, place: usize) -> bool {
         let new = !self.has(place);
         if new {
@@ -47,7 +46,7 @@ impl NodeSet {
         }
     }
 
-    /// The first place at or after this one.
+    /// Returns the first member at or after `place`.
     fn from(&self, place: usize) -> Option<usize> {
         let first = self.words.get(place / 64)? & (u64::MAX << (place % 64));
         let rest = self.words.iter().skip(place / 64 + 1);
@@ -57,7 +56,7 @@ impl NodeSet {
     }
 }
 
-/// Places, sorted by number of tasks and then by place.
+/// Node indexes, sorted by task count and then by index.
 #[derive(Debug)]
 pub struct NodeOrder {
     rows: BTreeMap<u32, NodeSet>,
@@ -65,17 +64,17 @@ pub struct NodeOrder {
 }
 
 impl NodeOrder {
-    /// An empty order for this many nodes.
+    /// Creates an empty order for `nodes` nodes.
     pub fn new(nodes: usize) -> Self {
         Self { rows: BTreeMap::new(), nodes }
     }
 
-    /// Adds a place.
+    /// Adds a node that has `total` tasks.
     pub fn put(&mut self, total: u32, place: usize) {
         self.rows.entry(total).or_insert_with(|| NodeSet::none(self.nodes)).put(place);
     }
 
-    /// Removes a place.
+    /// Removes a node that was added with `total` tasks.
     pub fn take(&mut self, total: u32, place: usize) {
         if let Some(row) = self.rows.get_mut(&total) {
             row.take(place);
@@ -85,7 +84,7 @@ impl NodeOrder {
         }
     }
 
-    /// The first accepted place after another one.
+    /// Returns the first task count and node index past `after` for which `accepts` is true.
     pub fn next(
         &self,
         after: Option<(u32, usize)>,

@@ -1,5 +1,5 @@
-//! Preemption: a job that finds no room stops tasks of less urgent jobs. Those start again when there is room. Services are never
-//! stopped for a job. Priorities count among the jobs of one owner.
+//! Priority preemption: a job that does not fit stops tasks of the same owner's lower-priority jobs, which
+//! restart when capacity frees up. Services are never preempted.
 
 use super::filter::{Filter, NodeWithLoad, Requirements};
 use super::node_cache::NodeCache;
@@ -15,14 +15,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-/// The room that is being cleared in one plan.
+/// Capacity being freed by preemption during one plan.
 #[derive(Default)]
 pub struct Claims {
-    /// What waiting tasks count on, by node: billionths of a CPU, and bytes.
+    /// Nano-CPUs and memory bytes earmarked for pending tasks, by node.
     nominated: BTreeMap<NodeId, (i64, i64)>,
-    /// These tasks.
+    /// The pending tasks that have a nominated node.
     tasks: HashSet<Handle>,
-    /// The priority and the name of the most urgent job among them, by owner.
+    /// Priority and name of each owner's highest-priority preempting job.
     first: BTreeMap<String, (i32, String)>,
 }
 
@@ -30,12 +30,13 @@ fn reserved(task: &Task) -> (i64, i64) {
     task.spec.reserved().map_or((0, 0), |has| (has.nano_cpus, has.memory_bytes))
 }
 
-/// How urgent a task is. Those of services go before all jobs.
+/// Returns a task's priority. Service tasks outrank all jobs.
 pub fn priority(task: &Task) -> i32 {
     task.work.as_ref().map_or(i32::MAX, |work| work.priority)
 }
 
-/// Whether a task has found no node, and might if others were stopped. An heir waits for one node that it does not name.
+/// Returns whether preemption might help a pending task. Handover successors are excluded because they
+/// implicitly need one specific node.
 pub fn lacks_capacity(task: &Task) -> bool {
     task.status.state == TaskState::Pending
         && task.status.pending_cause == Some(PendingCause::NoNode)
@@ -43,7 +44,8 @@ pub fn lacks_capacity(task: &Task) -> bool {
         && reserved(task) != (0, 0)
 }
 
-/// Whether the owner of a task has less urgent attempts that reserve something. This saves a look at all tasks.
+/// Returns whether the task's owner has lower-priority attempts with reservations, without scanning all
+/// tasks.
 fn has_lesser(state: &State, task: &Task) -> bool {
     let least =
         state.indexes.accounts.get(&task.spec.owner).and_then(|account| account.attempts.keys().next());
@@ -51,12 +53,12 @@ fn has_lesser(state: &State, task: &Task) -> bool {
 }
 
 impl Claims {
-    /// Whether room is being cleared for a task.
+    /// Returns whether capacity is being freed for a task.
     pub fn has(&self, task: Handle) -> bool {
         self.tasks.contains(&task)
     }
 
-    /// Notes that a task counts on room of a node.
+    /// Earmarks capacity on `node` for a pending task.
     pub fn nominate(&mut self, field: &mut NodeCache, handle: Handle, task: &Task, node: &NodeId) {
         let (promised, more) = (self.nominated.entry(node.clone()).or_default(), reserved(task));
         *promised = (promised.0 + more.0, promised.1 + more.1);
@@ -66,15 +68,15 @@ impl Claims {
         }
     }
 
-    /// Why a task must wait, if it might take the room that is being cleared. Otherwise those that were stopped would be back
-    /// before the last of them has ended.
+    /// Returns a reason to keep a task pending if it could take capacity being freed. Otherwise preempted
+    /// tasks would be rescheduled before the last of them has exited.
     pub fn hold_back(&self, task: &Task) -> Option<String> {
         let (urgent, job) = self.first.get(&task.spec.owner)?;
         (priority(task) < *urgent && reserved(task) != (0, 0))
-            .then(|| format!("room is being made for job {job}"))
+            .then(|| format!("capacity is being freed for job {job}"))
     }
 
-    /// Clears room for those of a job's tasks that have found no node, where that stops the fewest others.
+    /// Preempts tasks for a job's pending tasks, choosing the nodes with the fewest victims.
     pub fn free_capacity(&mut self, draft: &mut Draft<'_>, field: &mut NodeCache, tasks: &[Handle]) {
         for handle in tasks {
             let waits = |task: &&Arc<Task>| {
@@ -100,14 +102,14 @@ impl Claims {
                     let first = self.first.entry(task.spec.owner.clone());
                     first.or_insert_with(|| (priority(&task), task.service_name.clone()));
                 }
-                // The others have the same needs.
+                // The remaining tasks have the same requirements and would fail too.
                 None if required.is_none() => return,
                 None => {}
             }
         }
     }
 
-    /// The tasks that must stop until another one fits on a node; `None` if it never would.
+    /// Returns the tasks to stop so that `needs` fits on `node`, or `None` if preemption cannot make it fit.
     pub fn victims(
         &self,
         state: &State,
@@ -119,7 +121,7 @@ impl Claims {
         if !Filter::ALL.into_iter().all(|filter| filter == Filter::Resources || filter.passes(needs, seen)) {
             return None;
         }
-        // Nobody is stopped for these.
+        // Generic resources are never freed by preemption.
         if !needs.find_generic(seen) {
             return None;
         }
@@ -134,7 +136,7 @@ impl Claims {
         if !needs.fit_into(free.0, free.1) {
             return None;
         }
-        // The more urgent ones are spared first, then those that have worked longest.
+        // Spare higher-priority tasks first, then the oldest.
         lesser.sort_unstable_by_key(|other| (Reverse(priority(other)), other.created_at, other.id.clone()));
         lesser.retain(|other| {
             let left = without(free, other);
@@ -146,7 +148,7 @@ impl Claims {
     }
 }
 
-/// Whether a task's work would be done later if it is stopped now.
+/// Returns whether a task would be retried after preemption.
 fn starts_again(state: &State, task: &Task) -> bool {
     state.labels(&task.service_id).valid_job().is_some_and(|job| job.failover)
 }

@@ -1,8 +1,8 @@
-//! The allowance: a task gets no node while the tasks of its owner hold all of the quota.
+//! Quota enforcement in the scheduler: a task stays pending while its owner's quota is exhausted.
 //!
-//! There is one exception. A task that replaces another one in its slot takes over that one's part of the quota, so both may be
-//! there for a while. Otherwise a full quota would stop each update and each drain. This is granted to one slot of a service at a
-//! time, and to all whose nodes do not answer.
+//! As an exception, a replacement task inherits the quota of the task in its slot, so the two can overlap.
+//! Otherwise a full quota would block every update and drain. The exception covers one slot per service at a
+//! time, plus all slots on unresponsive nodes.
 
 use super::node_cache::NodeCache;
 use super::successor::{Slot, slot_of};
@@ -16,44 +16,44 @@ use crate::table::Handle;
 use gantry_model::task::{PendingCause, Task, TaskState};
 use std::collections::BTreeMap;
 
-/// The message in the status of a task that waits for its quota.
+/// Status message of a task that is waiting for quota.
 const MESSAGE: &str = "pending quota";
 
-/// Whether a task waits for its quota. Stopping others on a node would not help it.
+/// Returns whether a task is waiting for quota, in which case freeing node capacity would not help.
 pub fn waits_for_quota(task: &Task) -> bool {
     task.status.state == TaskState::Pending
         && (task.status.pending_cause.is_some_and(PendingCause::is_quota)
             || upgrade::waits_for_quota(&task.status))
 }
 
-/// What the quota says to the tasks of one template. `None`: there is no quota.
+/// Quota admission for tasks that share a template. Holds `None` if the owner has no quota.
 pub struct QuotaCheck(Option<QuotaState>);
 
 struct QuotaState {
     quota: Quota,
     cost: Amounts,
-    /// They are looked up when the quota is full.
+    /// Slot usage, loaded only when the quota is exhausted.
     slots: Option<Slots>,
 }
 
-/// The tasks that the slots of a service have.
+/// Quota usage of a service's slots.
 struct Slots {
-    /// Their cost, and whether their node answers.
+    /// Each slot's usage, and whether its node is responsive.
     held: BTreeMap<Slot, (Amounts, bool)>,
-    /// Whether a slot has two already.
+    /// Whether some slot already has two overlapping tasks.
     is_doubled: bool,
-    /// The last task that was allowed to be the second. Perhaps it has found no node.
+    /// The last task admitted to overlap, which may still have failed to find a node.
     second: Option<Handle>,
 }
 
 impl QuotaCheck {
-    /// The allowance for tasks like this one.
+    /// Creates the check for tasks with the same template as `task`.
     pub fn for_task(state: &State, task: &Task) -> Self {
         let quota = state.indexes.accounts.quotas().get(&task.spec.owner);
         Self(quota.map(|quota| QuotaState { quota: *quota, cost: Amounts::cost(&task.spec), slots: None }))
     }
 
-    /// Whether a task may have a node. If not, its status says why.
+    /// Returns whether the quota admits a task. If not, records the reason in its status.
     pub fn admits(&mut self, draft: &mut Draft<'_>, field: &NodeCache, handle: Handle) -> bool {
         let (Some(terms), Some(ledger)) = (&mut self.0, &field.ledger) else { return true };
         let Some(task) = draft.state.tasks.at(handle) else { return true };
@@ -71,13 +71,13 @@ impl QuotaCheck {
             Resource::Memory => PendingCause::MemoryQuota(stored_limit),
             Resource::Storage => PendingCause::StorageQuota(stored_limit),
         });
-        // The use changes all the time. That must not write all waiting tasks again.
+        // Usage changes constantly, so rewrite the status only when the cause changes.
         if task.status.pending_cause != cause {
             let key = resource.key();
             let [limit, cost, used] =
                 [limit, cost[resource], used[resource]].map(|amount| resource.show(amount));
             let reason = format!(
-                "the quota of {owner} for {key} is {limit}: the task asks for {cost}, and others held {used}"
+                "quota of {owner} exceeded: {key} limit is {limit}, with {cost} requested and {used} in use"
             );
             let waiting =
                 PendingStatus { state: TaskState::Pending, message: MESSAGE, reason: &reason, cause };
@@ -88,7 +88,7 @@ impl QuotaCheck {
 }
 
 impl QuotaState {
-    /// Whether a task fits into the quota in place of the one in its slot.
+    /// Returns whether a task fits the quota as a replacement for the task in its slot.
     fn replaces(&mut self, state: &State, handle: Handle, task: &Task, used: Amounts) -> bool {
         let slots = self.slots.get_or_insert_with(|| Slots::for_task(state, task));
         slots.is_doubled |=

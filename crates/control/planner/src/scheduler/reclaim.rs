@@ -1,7 +1,7 @@
-//! Reclaiming: a task that has waited for a while stops attempts of jobs whose owners have more than its own.
+//! Fair-share preemption: a long-pending task stops job attempts of owners with a larger share.
 //!
-//! An owner gives room back only if it then still has as large a share as the one who gets it. So the room is never claimed
-//! back at once. Tasks of services are never stopped.
+//! An owner loses capacity only if its share remains at least as large as the recipient's, which prevents
+//! oscillation. Service tasks are never preempted.
 
 use super::filter::Requirements;
 use super::node_cache::NodeCache;
@@ -19,20 +19,20 @@ use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a task waits before others are stopped for it. Short attempts end by themselves meanwhile.
+/// Time that a task must be pending before it preempts others. This lets short attempts finish on their own.
 const RECLAIM_DELAY: Duration = Duration::from_secs(30);
-/// Room is cleared for so many tasks at a time.
+/// Maximum number of tasks to reclaim capacity for in one plan.
 const MAX_CLAIMS: usize = 256;
 
-/// The nodes on which attempts are being stopped.
+/// Returns the nodes on which preemptible attempts are stopping.
 fn being_cleared(state: &State, field: &NodeCache) -> Vec<usize> {
     let is_cleared =
         |place: &usize| state.load_of(&field.nodes[*place].id).is_some_and(|load| load.leaving > 0);
     (0..field.nodes.len()).filter(is_cleared).collect()
 }
 
-/// Keeps jobs from the nodes that are being cleared. Otherwise those that were stopped would be back before the last of them
-/// has ended.
+/// Keeps jobs off nodes with preemption in progress. Otherwise preempted tasks would be rescheduled before
+/// the last of them has exited.
 pub fn protect(draft: &Draft<'_>, field: &mut NodeCache) {
     let has_claim = |task: &Arc<Task>| {
         lacks_capacity(task) && task.created_at.is_none_or(|at| at.after(RECLAIM_DELAY) <= draft.now)
@@ -43,14 +43,14 @@ pub fn protect(draft: &Draft<'_>, field: &mut NodeCache) {
     }
 }
 
-/// The tasks of one template that have waited long enough.
+/// Tasks of one template that have been pending for at least `RECLAIM_DELAY`.
 struct Claimants {
     tasks: VecDeque<Handle>,
-    /// How many of the nodes that are being cleared, and of all nodes, have nothing left for them.
+    /// Search cursors into the nodes with preemption in progress and into all nodes.
     passed: (usize, usize),
 }
 
-/// Clears room for the tasks of these groups that still wait. The owner with the smallest share is next.
+/// Reclaims capacity for the tasks in `groups` that are still pending, smallest share first.
 pub fn reclaim(draft: &mut Draft<'_>, field: &mut NodeCache, claims: &mut Claims, groups: Vec<Vec<Handle>>) {
     let mut queues = claimants(draft, claims, groups);
     let mut order: BTreeSet<(u64, String)> =
@@ -64,7 +64,7 @@ pub fn reclaim(draft: &mut Draft<'_>, field: &mut NodeCache, claims: &mut Claims
             group.tasks.pop_front().and_then(|handle| Some((handle, draft.state.tasks.at(handle)?.clone())));
         if let Some((handle, task)) = next {
             let found = search.find_candidate(&draft.state, field, claims, &task, &mut group.passed);
-            // Without a node of their own, the others of the group would find nothing either.
+            // If an unpinned task finds no node, the rest of its group would not either.
             if found.is_some() || required_node(&draft.state, &task).is_some() {
                 queue.push_front(group);
             }
@@ -98,12 +98,12 @@ fn claimants(
     queues
 }
 
-/// The search for room in one plan.
+/// State of the search for reclaimable capacity during one plan.
 struct Search {
-    /// The places of the nodes on which attempts were stopped by earlier plans.
+    /// Indexes of the nodes on which earlier plans stopped attempts.
     cleared: Vec<usize>,
-    /// The largest share that an owner would keep without one of its attempts. In a cluster that is full and fair, each claim
-    /// is above that, and no node is looked at.
+    /// Largest share that any owner would retain after losing one attempt. In a full, balanced cluster every
+    /// claim exceeds it, so no nodes are scanned.
     richest: f64,
     in_vain: HashSet<Requirements>,
 }
@@ -144,10 +144,11 @@ impl Search {
         if self.in_vain.contains(&needs) {
             return None;
         }
-        // Room that is on its way comes first. Otherwise each plan would stop more attempts for the same task.
+        // Prefer capacity that is already being freed, or every plan would stop more attempts for the same
+        // task.
         let coming =
             |at: usize| claim.on(&field.nodes[self.cleared[at]]).filter(|(_, victims)| victims.is_empty());
-        // A node may not be able to take a second one.
+        // With host ports or a replica limit, a node may not fit a second task, so move past it.
         let step = usize::from(needs.max_replicas > 0 || needs.has_ports());
         let found = first_from(&mut passed.0, self.cleared.len(), step, coming).or_else(|| {
             let nodes = if self.richest >= level { field.nodes.len() } else { 0 };
@@ -160,7 +161,7 @@ impl Search {
     }
 }
 
-/// The first way at or after a position, which moves there and `step` further.
+/// Returns the first candidate at or after `position`, and sets `position` to its index plus `step`.
 fn first_from(
     position: &mut usize,
     end: usize,
@@ -172,14 +173,14 @@ fn first_from(
     Some(found)
 }
 
-/// The claim of one task.
+/// One pending task's claim on other owners' capacity.
 struct Claim<'c> {
     state: &'c State,
     ledger: &'c Ledger,
     claims: &'c Claims,
     task: &'c Task,
     needs: &'c Requirements,
-    /// The share of its owner once it runs.
+    /// The owner's share once the task is running.
     level: f64,
 }
 

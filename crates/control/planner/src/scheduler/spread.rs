@@ -1,11 +1,10 @@
-//! Spreading: which of the nodes that pass the filters gets the next task.
+//! Spread strategy: picks the next node among those that pass the filters.
 //!
-//! Nodes of the reserve get a task only if no other node has room.
+//! Reserve nodes are used only when no other node has capacity.
 //!
-//! Without preferences, usually most nodes have no task of the service. Then nodes are taken in the order of
-//! their totals, and only as many are looked at as tasks are placed. When every node has a task of the
-//! service, a heap over all nodes takes over. With preferences, the nodes are the leaves of a tree over the
-//! labels' values.
+//! Without placement preferences, most nodes usually have no task of the service. They are visited in order
+//! of total task count, so the cost is proportional to the tasks placed. Once every node has one, a heap over
+//! all nodes is used. With preferences, nodes are the leaves of a tree over the label values.
 
 use super::filter::{Filter, NodeWithLoad, Requirements};
 use super::node_cache::{NodeCache, Suitability};
@@ -21,9 +20,9 @@ use gantry_model::time::Time;
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-/// If a service's tasks fail this often on a node within [`FAILURE_WINDOW`], other nodes are preferred, as in Docker.
+/// If a service's tasks fail this often on a node within [`FAILURE_WINDOW`], other nodes are preferred, as in
+/// Docker.
 const FAILURE_THRESHOLD: u32 = 5;
-/// How long a failure counts.
 const FAILURE_WINDOW: Duration = Duration::from_mins(5);
 
 /// Chooses nodes for the tasks of one group.
@@ -32,35 +31,35 @@ pub struct Picker<'r> {
     history: History,
     suited: Suitability,
     stage: Stage,
-    /// Over whose values tasks are spread.
+    /// Labels whose values tasks are spread over.
     labels: Vec<String>,
-    /// Whether the nodes of the reserve are looked at, because the others are full.
+    /// Whether the regular nodes are full and reserve nodes are being used.
     takes_reserve: bool,
-    /// Nodes that got tasks.
+    /// Nodes that received tasks.
     moved: NodeSet,
-    /// The same nodes, with their totals from before.
+    /// The nodes in `moved`, with their previous task counts.
     totals: Vec<(usize, u32)>,
 }
 
 enum Stage {
-    /// Nodes without a task of the service, by total. `after` is the position of the search in the field.
+    /// Visiting nodes that have no task of the service, by task count. `after` is the search cursor.
     Fresh { after: Option<(u32, usize)> },
-    /// All nodes, in a tree.
+    /// Picking from a spread tree of all nodes.
     Tree(Tree),
 }
 
-/// The present and past tasks of a service on the nodes.
+/// A service's live tasks and recent failures, by node.
 struct History {
-    /// Tasks of the service, by the node's place in the field.
+    /// Live task counts by node index.
     tasks: Vec<u32>,
-    /// Tasks of the service on nodes that accept no more.
+    /// Live task counts on unschedulable nodes.
     elsewhere: HashMap<NodeId, u32>,
     /// Nodes on which the service recently failed too often.
     troubled: HashSet<usize>,
 }
 
 impl<'r> Picker<'r> {
-    /// A picker for the tasks of a service.
+    /// Creates a picker for a service's tasks.
     pub fn new(
         draft: &Draft<'_>,
         field: &mut NodeCache,
@@ -88,13 +87,13 @@ impl<'r> Picker<'r> {
         picker
     }
 
-    /// The place of the node that gets the next task.
+    /// Returns the index of the node for the next task.
     pub fn next(&mut self, draft: &Draft<'_>, field: &mut NodeCache) -> Option<usize> {
         let found = self.next_of_stage(draft, field);
         if found.is_some() || self.takes_reserve || field.reserve.is_empty() {
             return found;
         }
-        // Nodes only get fuller while a group is placed, so the others need not be tried again.
+        // Free capacity only shrinks while a group is scheduled, so the regular nodes need no retry.
         self.takes_reserve = true;
         let labels = self.labels.clone();
         self.stage = Stage::Tree(self.tree(draft, field, &labels));
@@ -114,13 +113,13 @@ impl<'r> Picker<'r> {
         tree.take(&mut |rank| has_capacity(needs, history, draft, field, rank.3)).map(|rank| rank.3)
     }
 
-    /// Whether the next task can go to this node, in whatever order.
+    /// Returns whether a node can run the next task, ignoring spread order.
     fn allows(&mut self, draft: &Draft<'_>, field: &NodeCache, place: usize) -> bool {
         has_capacity(self.needs, &self.history, draft, field, place)
             && self.suited.has(self.needs, draft, &field.nodes[place], place)
     }
 
-    /// Returns the first of these places that can take the next task. Those where it has failed lately come last.
+    /// Returns the first of `places` that can run the next task, trying nodes with recent failures last.
     pub fn first_allowed(
         &mut self,
         draft: &Draft<'_>,
@@ -153,7 +152,7 @@ impl<'r> Picker<'r> {
         }
     }
 
-    /// Updates the order of the field after the last task was placed.
+    /// Updates the node cache after the group's last task is placed.
     pub fn finish(self, field: &mut NodeCache) {
         field.learn(&self.needs.kind, self.suited);
         for (place, before) in self.totals {
@@ -161,8 +160,8 @@ impl<'r> Picker<'r> {
         }
     }
 
-    /// The next node without a task of the service and without trouble. Nothing else changes while the group
-    /// is placed, so rejected nodes need not be tried again.
+    /// Returns the next node that has neither a task nor recent failures of the service. Rejected nodes need
+    /// no retry, because nothing else changes while a group is scheduled.
     fn next_fresh(
         &mut self,
         draft: &Draft<'_>,
@@ -199,7 +198,7 @@ impl<'r> Picker<'r> {
     }
 }
 
-/// Whether the node has room for one more task.
+/// Returns whether a node has capacity for one more task.
 fn has_capacity(
     needs: &Requirements,
     history: &History,
@@ -215,7 +214,8 @@ fn has_capacity(
         && (!needs.has_ports() || Filter::HostPorts.passes(needs, NodeWithLoad::new(&draft.state, node)))
 }
 
-/// Whether a failed task lacked something of its node, such as a container or a port, so that the next one would fail there, too.
+/// Returns whether a task failed for a node-specific reason that would recur, such as a missing container or
+/// busy port.
 fn was_refused(task: &Task) -> bool {
     task.status.state == TaskState::Rejected || task.running_at.is_none() && !task.host_ports.is_empty()
 }

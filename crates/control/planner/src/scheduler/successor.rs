@@ -1,5 +1,7 @@
-//! An heir is a task that gets sockets or state from the running task of its slot. So it has to run on the same node. With
-//! the sockets it also gets the berth: the same network namespace, addresses and ports of the node.
+//! Scheduling of handover successors.
+//!
+//! A successor inherits sockets or state from the running task in its slot, so it must run on the same node.
+//! With sockets, it also shares the predecessor's sandbox: its network namespace, addresses and host ports.
 
 use super::filter::{Failures, Filter, NodeWithLoad, Requirements};
 use super::node_cache::NodeCache;
@@ -25,7 +27,7 @@ pub(super) fn slot_of(task: &Task) -> Slot {
     (task.slot, (task.slot == 0).then(|| task.node_id.clone()))
 }
 
-/// Takes the heirs out of a group. Each gets the node of its predecessor, or waits for it.
+/// Removes the successors from `group` and assigns each to its predecessor's node, or marks it pending.
 pub(super) fn place_successors(
     draft: &mut Draft<'_>,
     field: &mut NodeCache,
@@ -57,12 +59,13 @@ pub(super) fn place_successors(
 struct Successor {
     handle: Handle,
     node: Arc<Node>,
-    /// The predecessor, if the two share a berth.
+    /// The predecessor, if the two tasks share a sandbox.
     host: Option<Arc<Task>>,
 }
 
 impl Successor {
-    /// `None` if there is nothing to inherit, or if the slot has to leave its node.
+    /// Matches a task to its predecessor. Returns `None` if there is nothing to inherit or the slot must
+    /// leave its node.
     fn for_task(
         state: &State,
         handle: Handle,
@@ -104,7 +107,8 @@ impl Successor {
         field.count(&self.node.id, needs);
     }
 
-    /// Why the node can't take it now. It is no further replica, and the ports of a berth are its own.
+    /// Returns why the node cannot run the successor now. The replica limit and a shared sandbox's ports do
+    /// not count against it.
     fn obstacle(&self, state: &State, needs: &Requirements) -> Option<String> {
         let ports = self.host.is_none().then_some(Filter::HostPorts);
         let mut filters = [Filter::Ready, Filter::Resources].into_iter().chain(ports);
@@ -112,11 +116,11 @@ impl Successor {
         let failed = filters.find(|filter| !filter.passes(needs, NodeWithLoad::new(state, &self.node)))?;
         failures.count(failed, needs, &self.node);
         let node = &self.node.description.hostname;
-        Some(format!("{}: it takes over from a task on {node}", failures.explain()))
+        Some(format!("{}: handover requires node {node}", failures.explain()))
     }
 }
 
-/// Whether a new task asks for the network namespace that an old one has.
+/// Returns whether `new` can reuse the network namespace of `old`.
 fn fits_shared_sandbox(state: &State, old: &Task, new: &Task) -> bool {
     fn sysctls(task: &Task) -> impl Iterator<Item = (&String, &String)> {
         let all = task.spec.container_spec.iter().flat_map(|container| &container.sysctls);

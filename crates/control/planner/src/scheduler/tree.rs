@@ -1,7 +1,7 @@
-//! The tree of nodes over the values of the labels that tasks are spread over.
+//! The spread tree, which groups nodes by the label values in placement preferences.
 //!
-//! Its shape depends only on the nodes, and is made once for all services with the same labels. The tree of a
-//! service adds the number of its tasks in each branch, and the order of the nodes in each leaf.
+//! Its shape depends only on the nodes and is shared by all services with the same labels. Each service adds
+//! its task count per branch and its node order per leaf.
 
 use gantry_model::node::Node;
 use std::cmp::Reverse;
@@ -9,12 +9,10 @@ use std::collections::{BTreeMap, BinaryHeap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The rank of a node, the best first: whether it has trouble, its tasks of the service, all its tasks, its
-/// place in the field.
+/// A node's sort key, lowest first: recent failures, tasks of the service, total tasks, node index.
 pub type Rank = (bool, u32, u32, usize);
 
-/// Branches by number. The first is the root. The branches below one branch are numbered in the order of
-/// their label's values.
+/// The structure of a spread tree. Branch 0 is the root, and siblings are numbered in label value order.
 #[derive(Debug)]
 pub struct Shape {
     labels: Vec<String>,
@@ -25,7 +23,7 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// The tree of these nodes.
+    /// Builds the tree structure for `nodes`.
     pub fn new(nodes: &[Arc<Node>], labels: &[String]) -> Self {
         let mut by_path: BTreeMap<Vec<&str>, Vec<usize>> = BTreeMap::new();
         for (place, node) in nodes.iter().enumerate() {
@@ -57,7 +55,7 @@ impl Shape {
         shape
     }
 
-    /// The deepest existing branch for a node that itself accepts no tasks.
+    /// Returns the deepest branch that matches an unschedulable node's labels.
     pub fn branch_of(&self, node: &Node) -> usize {
         let mut branch = 0;
         for label in &self.labels {
@@ -70,19 +68,19 @@ impl Shape {
     }
 }
 
-/// The tree of one service.
+/// One service's spread tree.
 pub struct Tree {
     shape: Rc<Shape>,
     /// Number of the service's tasks in each branch, while the tree is being built.
     tasks: Vec<u32>,
-    /// The branches below each branch, ordered by their number of tasks.
+    /// Children of each branch, ordered by task count.
     below: Vec<BinaryHeap<Reverse<(u32, usize)>>>,
     /// The nodes of each leaf, the best first.
     nodes: Vec<BinaryHeap<Reverse<Rank>>>,
 }
 
 impl Tree {
-    /// A tree of these nodes.
+    /// Creates a tree containing the nodes in `ranks`.
     pub fn new(shape: Rc<Shape>, ranks: impl Iterator<Item = Rank>) -> Self {
         let branches = shape.above.len();
         let mut nodes = vec![Vec::new(); branches];
@@ -97,12 +95,12 @@ impl Tree {
         }
     }
 
-    /// Adds tasks of a node that has a place in the field.
+    /// Counts existing tasks on a schedulable node.
     pub fn count_at(&mut self, place: usize, tasks: u32) {
         self.count(self.shape.leaf_of[place], tasks);
     }
 
-    /// Adds tasks of a node that accepts no more.
+    /// Counts existing tasks on an unschedulable node.
     pub fn count_on(&mut self, node: &Node, tasks: u32) {
         self.count(self.shape.branch_of(node), tasks);
     }
@@ -125,8 +123,8 @@ impl Tree {
         self
     }
 
-    /// Takes the best node out of the branch with the fewest tasks. Nodes that `passes` rejects are dropped,
-    /// and so are branches without nodes, because nodes only get fuller while a group is placed.
+    /// Pops the best node from the branch with the fewest tasks. Rejected nodes and empty branches are
+    /// discarded, because free capacity only shrinks while a group is scheduled.
     pub fn take(&mut self, passes: &mut impl FnMut(Rank) -> bool) -> Option<Rank> {
         self.take_below(0, passes)
     }
@@ -146,13 +144,13 @@ impl Tree {
         None
     }
 
-    /// Returns the node that was taken last, with its new rank.
+    /// Reinserts the last popped node with its new rank.
     pub fn put_back(&mut self, rank: Rank) {
         self.nodes[self.shape.leaf_of[rank.3]].push(Reverse(rank));
     }
 }
 
-/// A node's value of a label by which tasks are spread. It is empty if the node does not have the label.
+/// Returns a node's value for a spread label, or an empty string if it is unset.
 fn value_of<'n>(node: &'n Node, label: &str) -> &'n str {
     let (node_label, engine_label) =
         (label.strip_prefix("node.labels."), label.strip_prefix("engine.labels."));

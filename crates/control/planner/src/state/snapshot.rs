@@ -1,4 +1,4 @@
-//! A snapshot: the state as it is saved and sent.
+//! Snapshot serialization of the cluster state.
 
 use super::State;
 use crate::index::{Indexes, IndexesBuilder};
@@ -16,14 +16,14 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
 
-/// The form of the state in a snapshot: the sorted objects, without the indexes. A reader of parts needs the lists
-/// last, and nodes before tasks.
+/// The snapshot format: sorted objects without indexes. Reading in parts requires the lists to come last,
+/// with nodes before tasks.
 #[derive(Serialize)]
 struct SnapshotRef<'s> {
     #[serde(skip_serializing_if = "Option::is_none")]
     index: Option<u64>,
-    /// The index, from feature version 1 on. An older release would skip `resources` and lose them. Without `index`
-    /// it refuses the snapshot, whether that is in Raft, in etcd or in a backup.
+    /// Replaces `index` from feature version 1 on. The missing `index` makes an older release reject the
+    /// snapshot, in Raft, etcd or a backup, instead of silently dropping `resources`.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
     cluster: Option<&'s ClusterRecord>,
@@ -43,7 +43,7 @@ struct SnapshotRef<'s> {
     resources: Vec<&'s RawResource>,
 }
 
-/// The state in a snapshot, or some of its objects. A large snapshot is read in many parts, on several threads.
+/// All or part of a deserialized snapshot. The parts of a large snapshot are read in parallel.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub struct Part {
@@ -62,7 +62,8 @@ pub struct Part {
     resources: Vec<RawResource>,
 }
 
-/// An object that is read into its final place. A list of very many large ones would be copied as it grows, and once more.
+/// An object deserialized straight into an `Arc`, which avoids copying large objects as their list grows and
+/// again on insertion.
 struct Shared<T>(Arc<T>);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Shared<T> {
@@ -113,7 +114,7 @@ impl<'de> Deserialize<'de> for State {
     }
 }
 
-/// Makes a state from the parts of a snapshot. It is itself read from the first part.
+/// Builder that assembles a [`State`] from snapshot parts. Create it by deserializing the first part.
 #[derive(Default)]
 pub struct Reader {
     index: u64,
@@ -135,7 +136,7 @@ impl<'de> Deserialize<'de> for Reader {
 }
 
 impl Reader {
-    /// Takes the next part.
+    /// Adds the next part.
     pub fn add(&mut self, mut part: Part) {
         for ParsedService(service, labels) in std::mem::take(&mut part.services) {
             let handle = self.services.push(Arc::clone(&service));
@@ -147,7 +148,7 @@ impl Reader {
         self.rest.push(part);
     }
 
-    /// The state with all parts.
+    /// Builds the state from the parts added so far.
     pub fn finish(self) -> State {
         let index = self.index;
         let mut state = State {
@@ -157,7 +158,7 @@ impl Reader {
             indexes: Indexes { data_touched: index, nodes_touched: index, ..self.indexes.finish() },
             ..State::default()
         };
-        // A record may have outlived its service. The planner finds it by its group.
+        // A job record can outlive its service. Create its group so that the planner finds it.
         for job in state.jobs.iter() {
             if !state.indexes.by_service.contains(job.id.as_str()) {
                 state.indexes.touch_service(index, job.id.as_str());

@@ -1,13 +1,14 @@
 //! Compatibility with cluster feature version 0, the formats of commit 1108bca9.
 //!
-//! That release has no resources. It keeps quotas, QoS classes, maintenance windows, faults and releases in configs.
-//! Until the feature version is raised, the store must contain nothing else, so that every node can return to it.
+//! That release has no resources, and stores quotas, QoS classes, maintenance windows, faults and releases in
+//! configs. Until the feature version is raised, the store must use only those formats so that any node can
+//! be downgraded.
 //!
-//! A *carrier* is a config or secret that holds a resource. [`State`] decodes carriers as they are written and shows
-//! only the resources, and [`encode`] turns writes of resources into writes of carriers. Kinds that version 0 does
-//! not know travel in secrets, which it ignores. After [`raise`], [`convert`] replaces the carriers.
+//! A *carrier* is a config or secret that holds a resource. [`State`] decodes carriers on write and exposes
+//! only the resources, while [`encode`] turns resource writes into carrier writes. Kinds unknown to version 0
+//! are stored in secrets, which it ignores. After [`raise`], [`convert`] replaces the carriers.
 //!
-//! This module can be deleted, with its calls, when upgrades from version 0 are no longer supported.
+//! This module and its call sites can be deleted when upgrades from version 0 are no longer supported.
 
 use super::State;
 use crate::change::Change;
@@ -31,16 +32,17 @@ const SETTINGS_PREFIXES: [(&str, &str); 3] =
 const FAULT_LABEL: &str = "gantry.fault";
 const FAULT_STOPPED_LABEL: &str = "gantry.fault.stopped";
 const FAULT_ROUND_LABEL: &str = "gantry.fault.round";
-/// Marks a release that has succeeded. Version 0 knows no others.
+/// Label of a successful release, the only kind that version 0 records.
 const RELEASE_LABEL: &str = "gantry.release";
-/// Marks any other release.
+/// Label of a release that has not succeeded.
 const ATTEMPT_LABEL: &str = "gantry.release.attempt";
-/// Ends the name of such a release. Version 0 does not count it, and so needs the plain name for its next release.
+/// Name suffix of a release that has not succeeded. Version 0 ignores such releases and needs the plain name
+/// for its next one.
 const ATTEMPT_SUFFIX: &str = ".attempt";
-/// The driver of secrets that are carriers. No release lets a client create a secret with a driver, so nobody can
-/// forge a resource this way.
+/// Driver name of carrier secrets. Clients cannot create secrets with a driver in any release, so they cannot
+/// forge resources.
 const SECRET_DRIVER: &str = "gantry.resource";
-/// How many carriers one batch converts. A release can have a megabyte.
+/// Number of carriers converted per batch. Kept low because a release can be a megabyte.
 const CONVERSIONS_PER_BATCH: usize = 4;
 
 /// A config or secret that holds the resource `key`.
@@ -70,9 +72,10 @@ fn parts(object: &Object) -> Option<(&str, &DataSpec)> {
     }
 }
 
-// Managers of both releases apply the same log, so these must accept and refuse exactly what version 0 does.
+// Managers of both releases apply the same log, so these must accept and reject the same changes as
+// version 0.
 impl State {
-    /// Inserts a carrier and its resource. Returns any other object.
+    /// Inserts `object` and its resource if it is a carrier. Otherwise returns it unchanged.
     pub(super) fn insert_if_carrier(&mut self, index: u64, object: Object) -> Option<Object> {
         let Some((id, _)) = parts(&object) else { return Some(object) };
         // An update of the labels can turn a carrier into a plain config, and back.
@@ -125,26 +128,26 @@ impl State {
     }
 }
 
-/// Fills in what a node reports about its release.
+/// Sets the feature version and capability flags that a node advertises.
 pub fn advertise(engine: &mut EngineDescription) {
     (engine.feature_version, engine.knows_jobs, engine.knows_handover) = (FEATURE_VERSION, true, true);
 }
 
-/// Whether a manager of version 0, which stores no `pending_cause`, has made a task wait for its quota.
+/// Detects a task held for quota by a version 0 manager, which does not store `pending_cause`.
 pub(crate) fn waits_for_quota(status: &TaskStatus) -> bool {
     status.pending_cause.is_none() && status.message == "pending quota"
 }
 
-/// Finds a carrier by its id, for a manager of version 0 that forwards the update or removal of its config.
+/// Finds a carrier config by ID, for updates and removals forwarded by a version 0 manager.
 pub fn carrier_config(state: &State, id: &ConfigId) -> Option<Arc<Config>> {
     state.carrier_configs().find(|config| config.id == *id).cloned().map(Arc::new)
 }
 
-/// Refuses a client's config that either release would take for a resource.
+/// Rejects a client config that either release would interpret as a resource.
 ///
 /// # Errors
 ///
-/// Names the reserved label.
+/// Returns [`ValidationError::Spec`] if the config has a reserved label.
 pub fn check_config(spec: &DataSpec) -> Result<(), ValidationError> {
     let mut reserved = SETTINGS_PREFIXES.iter().map(|(_, prefix)| *prefix).chain([
         FAULT_LABEL,
@@ -160,19 +163,19 @@ pub fn check_config(spec: &DataSpec) -> Result<(), ValidationError> {
     }
 }
 
-/// Refuses a container whose tasks version 0 would reject.
+/// Rejects a container spec that version 0 nodes could not run.
 pub(crate) fn check_container(state: &State, container: &ContainerSpec) -> Result<(), ValidationError> {
     let has_soft_limit = container.host.as_ref().is_some_and(|host| host.resources.memory_reservation != 0);
     if has_soft_limit && state.feature_version() == 0 {
         return Err(ValidationError::Precondition(
-            "GantryHostConfig.MemoryReservation: the previous release does not support it. Use Resources.Reservations.MemoryBytes, or raise the cluster's feature version".to_owned(),
+            "GantryHostConfig.MemoryReservation is not supported by the previous release; use Resources.Reservations.MemoryBytes or raise the cluster's feature version".to_owned(),
         ));
     }
     Ok(())
 }
 
-/// Returns the secret key that version 0 keeps in a config, or an empty string. The first deployment copies it into
-/// the application.
+/// Returns the secret key that version 0 keeps in a config, or an empty string. The first deployment copies
+/// it into the application.
 pub fn secret_key(state: &State, application: &str) -> String {
     let config =
         state.configs().iter().map(|config| &config.spec).find(|spec| spec.name == key_config(application));
@@ -180,7 +183,8 @@ pub fn secret_key(state: &State, application: &str) -> String {
     config.map(|spec| spec.data.clone()).unwrap_or_default()
 }
 
-/// Returns the name of that config while version 0 may need it. Without it, that release would rename all secrets.
+/// Returns the name of the application's secret key config while version 0 may still need it. Without that
+/// config, version 0 would rename all secrets.
 pub fn needed_key_config(state: &State, application: &str) -> Option<String> {
     (state.feature_version() == 0).then(|| key_config(application))
 }
@@ -189,7 +193,7 @@ fn key_config(application: &str) -> String {
     format!("{application}.key")
 }
 
-/// Whether version 0 has given the number of an unfinished release to one of its own.
+/// Returns whether version 0 has reused an unfinished release's number.
 pub fn is_number_taken(state: &State, release: &RawResource) -> bool {
     let name = release.metadata.name.strip_suffix(ATTEMPT_SUFFIX);
     name.is_some_and(|name| state.resources.raw(&ResourceKey::new(&release.kind, name)).is_some())
@@ -199,7 +203,7 @@ pub fn is_number_taken(state: &State, release: &RawResource) -> bool {
 ///
 /// # Errors
 ///
-/// Fails with their names if any nodes last ran an older release, even if they are down.
+/// Returns [`ValidationError::Precondition`] if any node last ran an older release, even if it is down.
 pub fn raise(state: &State) -> Result<Vec<Change>, ValidationError> {
     let Some(record) = state.cluster().filter(|_| state.feature_version() < FEATURE_VERSION) else {
         return Ok(Vec::new());
@@ -211,13 +215,14 @@ pub fn raise(state: &State) -> Result<Vec<Change>, ValidationError> {
     let older: Vec<&str> = older.map(|node| node.hostname.as_str()).collect();
     if !older.is_empty() {
         return Err(ValidationError::Precondition(format!(
-            "raise the cluster's feature version to {FEATURE_VERSION}: these nodes run an older release: {}. Upgrade or remove them first",
+            "cannot raise the cluster's feature version to {FEATURE_VERSION}: these nodes run an older \
+             release: {}; upgrade or remove them first",
             older.join(", ")
         )));
     }
     let mut record = ClusterRecord::clone(record);
     record.cluster.feature_version = FEATURE_VERSION;
-    // The second change does nothing, but version 0 cannot parse it. So it cannot apply this batch and go on.
+    // This no-op is unparsable for version 0, which stops an old manager from continuing past the batch.
     let barrier = Change::delete(ObjectRef::Resource(ResourceKey::new("", "")));
     Ok(vec![Change::replace(Object::Cluster(Box::new(record))), barrier])
 }
@@ -387,7 +392,8 @@ fn decode_config(config: &DataSpec) -> Option<RawResource> {
     Some(RawResource::new(kind, name, &config.labels.iter().filter_map(setting).collect::<Settings>()))
 }
 
-/// Returns the data as JSON, or else as a string. Then the resource exists and is reported as invalid.
+/// Parses a config's data as JSON. Falls back to a string, so that the resource still exists and is reported
+/// as invalid.
 fn content(config: &DataSpec) -> Value {
     let parsed = config.content().and_then(|bytes| serde_json::from_slice(&bytes).ok());
     parsed.unwrap_or_else(|| config.data.as_str().into())

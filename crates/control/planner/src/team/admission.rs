@@ -1,6 +1,7 @@
-//! Admission: a specification is refused if the services of its owner would ask for more than the quota.
+//! Quota admission, which rejects a spec if its owner's services would exceed the quota.
 //!
-//! Only steady tasks count here. Those of jobs and those that the scaler adds come and go, so they wait for their turn instead.
+//! Only steady-state tasks count. Job tasks and tasks added by the autoscaler are transient, so the scheduler
+//! queues them instead.
 
 use crate::amounts::{Amounts, Resource};
 use crate::constraint::Constraints;
@@ -13,21 +14,22 @@ use gantry_model::node::Node;
 use gantry_model::service::{Service, ServiceMode, ServiceSpec};
 use gantry_model::team::OWNER_LABEL;
 
-/// Checks a specification, whose template names its owner, against the quota.
+/// Checks a spec against the quota of the owner in its template.
 pub fn admit(state: &State, wanted: &ServiceSpec, existing: Option<&Service>) -> Result<(), ValidationError> {
     let (owner, quotas) = (&wanted.task_template.owner, state.indexes.accounts.quotas());
     let old = existing.map(|service| &service.spec);
     let Some(quota) = quotas.get(owner) else {
         return match old.map(|old| &old.task_template.owner).filter(|old| quotas.contains_key(*old)) {
             Some(old) => Err(ValidationError::Precondition(format!(
-                "service {} counts in the quota of {old}: its label {OWNER_LABEL} can only name another owner with a quota (see: gantry quota ls)",
+                "service {} counts toward the quota of {old}: label {OWNER_LABEL} can only be changed to \
+                 another owner with a quota (see: gantry quota ls)",
                 wanted.name
             ))),
             None => Ok(()),
         };
     };
     let old = old.filter(|old| old.task_template.owner == *owner);
-    let message = |reason: String| format!("the quota of {owner} for {reason}");
+    let message = |reason: String| format!("quota of {owner} {reason}");
     let error = too_many(state, quota, wanted, old)
         .map(message)
         .map(ValidationError::QuotaExceeded)
@@ -39,10 +41,11 @@ pub fn admit(state: &State, wanted: &ServiceSpec, existing: Option<&Service>) ->
 fn too_many(state: &State, quota: &Quota, wanted: &ServiceSpec, old: Option<&ServiceSpec>) -> Option<String> {
     let has = state.indexes.accounts.get(&wanted.task_template.owner).map_or(0, |account| account.services);
     let limit = quota.services.filter(|limit| old.is_none() && has >= *limit)?;
-    Some(format!("services is {limit}: it has {has}, and {} would be one more", wanted.name))
+    Some(format!("exceeded: services limit is {limit}, with {has} in use; cannot add {}", wanted.name))
 }
 
-/// A service from before the quota may stay without a limit, as long as it does not grow.
+/// Reports a missing resource limit. A service that predates the quota is exempt as long as it does not scale
+/// up.
 fn unbounded(
     state: &State,
     quota: &Quota,
@@ -57,7 +60,7 @@ fn unbounded(
         };
         let (key, limit, name) = (resource.key(), resource.show(limit), &wanted.name);
         (!old.is_some_and(is_as_before))
-            .then(|| format!("{key} is {limit}, but service {name} has no limit: give it {flag}"))
+            .then(|| format!("limits {key} to {limit}, but service {name} has no limit; set {flag}"))
     })
 }
 
@@ -66,7 +69,10 @@ fn too_much(state: &State, quota: &Quota, wanted: &ServiceSpec, old: Option<&Ser
     let old_cost = old.map(|old| Amounts::cost(&old.task_template)).unwrap_or_default();
     if let Some((resource, limit)) = quota.exceeded(Amounts::default(), old_cost, cost) {
         let [limit, one] = [limit, cost[resource]].map(|amount| resource.show(amount));
-        return Some(format!("{} is {limit}: a single task of {name} asks for {one}", resource.key()));
+        return Some(format!(
+            "exceeded: {} limit is {limit}, but a single task of {name} requests {one}",
+            resource.key()
+        ));
     }
     let tasks = Some(steady_tasks(state, wanted)).filter(|tasks| *tasks > 0)?;
     let is_other =
@@ -79,17 +85,19 @@ fn too_much(state: &State, quota: &Quota, wanted: &ServiceSpec, old: Option<&Ser
     let [limit, others, new, one] =
         [limit, others[resource], new[resource], cost[resource]].map(|amount| resource.show(amount));
     Some(format!(
-        "{} is {limit}: its other services take {others}, and {name} asks for {new} ({tasks} × {one})",
+        "exceeded: {} limit is {limit}, other services use {others}, and {name} requests {new} ({tasks} × \
+         {one})",
         resource.key()
     ))
 }
 
-/// What the steady tasks of a service cost.
+/// Returns the quota usage of a service's steady-state tasks.
 pub(super) fn asked(state: &State, spec: &ServiceSpec) -> Amounts {
     Amounts::cost(&spec.task_template) * steady_tasks(state, spec).into()
 }
 
-/// A global service also counts the nodes that are drained or down, because they come back.
+/// Returns a service's steady-state task count. For a global service, this includes drained and down nodes,
+/// which are expected to return.
 fn steady_tasks(state: &State, spec: &ServiceSpec) -> u64 {
     let template = &spec.task_template;
     match (spec.mode, Constraints::parse(&template.placement.constraints)) {
@@ -107,7 +115,7 @@ fn steady_tasks(state: &State, spec: &ServiceSpec) -> u64 {
     }
 }
 
-/// An owner without a quota among others with one may be a typing error.
+/// Warns if the owner has no quota while others do, which suggests a typo.
 pub fn warnings(state: &State, wanted: &ServiceSpec) -> Option<String> {
     let (owner, quotas) = (&wanted.task_template.owner, state.indexes.accounts.quotas());
     (!owner.is_empty() && !quotas.is_empty() && !quotas.contains_key(owner))

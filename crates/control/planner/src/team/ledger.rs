@@ -1,7 +1,8 @@
-//! A ledger: the accounts as they count during one decision.
+//! Per-owner accounts, adjusted for one scheduling decision.
 //!
-//! A task on a node that does not answer never reports its end. It counts in the quota until the managers give it up, because its
-//! node may come back. It does not count in the share, because its node's room does not count either.
+//! A task on an unresponsive node never reports its exit. It counts toward the quota until the managers
+//! abandon it, because the node may return. It does not count toward the fair share, because the node's
+//! capacity is excluded too.
 
 use crate::amounts::{Amounts, Resource};
 use crate::eligibility::is_open;
@@ -10,15 +11,15 @@ use crate::state::State;
 use gantry_model::service::TaskSpec;
 use std::collections::HashMap;
 
-/// Corrections to the accounts, and the size of the cluster.
+/// Adjustments to the accounts, and the cluster's schedulable capacity.
 pub struct Ledger {
-    /// What to add to the cost and to the room of an owner.
+    /// Adjustments to each owner's quota usage and reservations.
     corrections: HashMap<String, (Amounts, Amounts)>,
     capacity: Amounts,
 }
 
 impl Ledger {
-    /// Looks at all nodes, and at the tasks of those that do not answer.
+    /// Sums the schedulable capacity and adjusts for tasks on unresponsive nodes.
     pub fn new(state: &State) -> Self {
         let open = state.nodes().iter().filter(|node| is_open(node));
         let mut ledger =
@@ -35,42 +36,42 @@ impl Ledger {
         ledger
     }
 
-    /// Counts a task that has no node yet, but will get one.
+    /// Counts a pending task that is about to be scheduled.
     pub fn add_pending(&mut self, spec: &TaskSpec) {
         let (held, capacity) = self.corrections.entry(spec.owner.clone()).or_default();
         *held += Amounts::cost(spec);
         *capacity += Amounts::reserved(spec);
     }
 
-    /// What counts in the quota of an owner.
+    /// Returns an owner's quota usage.
     pub fn used(&self, state: &State, owner: &str) -> Amounts {
         let held = state.indexes.accounts.get(owner).map(|account| account.held);
         held.unwrap_or_default() + self.corrections.get(owner).map(|(held, _)| *held).unwrap_or_default()
     }
 
-    /// Whether the quota has room for one more task.
+    /// Returns whether the quota allows one more task with this spec.
     pub fn allows(&self, state: &State, spec: &TaskSpec) -> bool {
         Amounts::cost(spec)
             .fits(state.indexes.accounts.quota(&spec.owner).left(self.used(state, &spec.owner)))
     }
 
-    /// The dominant share that an owner would have with `more`: its part of the cluster's processors or of its memory, whichever is
-    /// larger, divided by its weight (Ghodsi et al., Dominant Resource Fairness, NSDI 2011).
+    /// Returns an owner's dominant share after adding `more`: the larger of its CPU and memory fractions,
+    /// divided by its weight (Ghodsi et al., Dominant Resource Fairness, NSDI 2011).
     pub fn share(&self, state: &State, owner: &str, more: Amounts) -> f64 {
         let accounts = &state.indexes.accounts;
         let capacity = accounts.get(owner).map(|account| account.reserved).unwrap_or_default()
             + self.corrections.get(owner).map(|(_, capacity)| *capacity).unwrap_or_default()
             + more;
         let weight = i128::from(accounts.quota(owner).weight);
-        // One division, so that equal shares are equal numbers.
+        // Divide only once, so that equal shares round identically.
         let part =
             |resource| capacity[resource].max(0) as f64 / (self.capacity[resource].max(1) * weight) as f64;
         part(Resource::Cpu).max(part(Resource::Memory))
     }
 
-    /// A number that sorts owners by their present shares.
+    /// Returns a sort key that orders owners by current share.
     pub fn rank(&self, state: &State, owner: &str) -> u64 {
-        // The bits of numbers that are not negative have the order of the numbers.
+        // Non-negative floats sort in the same order as their bit patterns.
         self.share(state, owner, Amounts::default()).to_bits()
     }
 }

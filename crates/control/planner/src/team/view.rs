@@ -1,4 +1,4 @@
-//! Owners as clients see them: the quota beside the use.
+//! API representation of each owner's quota and usage.
 
 use super::Ledger;
 use super::admission::asked;
@@ -14,12 +14,12 @@ fn quota_values<T>(value: impl Fn(Resource) -> T, services: T) -> QuotaValues<T>
     QuotaValues { nano_cpus, memory_bytes, storage_bytes, services }
 }
 
-/// How one owner stands, if it has a quota or a service.
+/// Returns an owner's quota status, or `None` if it has neither a quota nor a service.
 pub fn quota_status(state: &State, owner: &str) -> Option<QuotaStatus> {
     quota_statuses(state).into_iter().find(|standing| standing.name == owner)
 }
 
-/// All owners that have a quota or a service, by name.
+/// Returns the status of every owner with a quota or a service, sorted by name.
 pub fn quota_statuses(state: &State) -> Vec<QuotaStatus> {
     let (accounts, ledger) = (&state.indexes.accounts, Ledger::new(state));
     let names = accounts.all().map(|account| &account.owner).chain(accounts.quotas().keys());
@@ -57,7 +57,7 @@ pub fn quota_statuses(state: &State) -> Vec<QuotaStatus> {
     all.into_values().map(finish).collect()
 }
 
-/// What the indexes know of an owner.
+/// Builds the status fields that the indexes provide without a scan.
 fn status_from_indexes(state: &State, ledger: &Ledger, owner: &str) -> QuotaStatus {
     let (quota, used) = (state.indexes.accounts.quota(owner), ledger.used(state, owner));
     let services = state.indexes.accounts.get(owner).map_or(0, |account| account.services);

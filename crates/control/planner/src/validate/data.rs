@@ -1,17 +1,21 @@
-//! Checks of secrets and configs.
+//! Secret and config validation.
 
 use super::{ValidationError, is_taken, needed_by_releases, spec};
 use crate::state::State;
 use crate::usage::{self, User};
 use gantry_model::secret::{Config, DataSpec, Secret};
 
-/// Largest secret, the same as in Docker.
+/// Maximum secret size in bytes. Matches Docker.
 const MAX_SECRET: usize = 500 * 1024;
-/// Largest config.
+/// Maximum config size in bytes.
 const MAX_CONFIG: usize = 1000 * 1024;
 
-/// Checks a secret that is to be created or to replace `existing`. Only the labels of an existing secret may
-/// change.
+/// Validates a new secret, or an update to `existing`.
+///
+/// # Errors
+///
+/// Fails if the name is invalid or taken, the data is empty, over 500 KiB or not base64, a driver is set, or
+/// an update changes the name or data.
 pub fn secret_spec(
     state: &State,
     mut wanted: DataSpec,
@@ -32,8 +36,12 @@ pub fn secret_spec(
     Ok(wanted)
 }
 
-/// Checks a config that is to be created or to replace `existing`. Only the labels of an existing config may
-/// change.
+/// Validates a new config, or an update to `existing`.
+///
+/// # Errors
+///
+/// Fails if the name is invalid or taken, the data is empty, over 1000 KiB or not base64, or an update
+/// changes the name or data.
 pub fn config_spec(
     state: &State,
     wanted: DataSpec,
@@ -50,12 +58,20 @@ pub fn config_spec(
     Ok(wanted)
 }
 
-/// Checks that no service or release needs a secret.
+/// Checks that a secret can be removed.
+///
+/// # Errors
+///
+/// Returns [`ValidationError::Spec`] if a service, job or retained release uses it.
 pub fn secret_remove(state: &State, secret: &Secret) -> Result<(), ValidationError> {
     check_unused(state, "secret", &secret.spec.name, usage::secret(state, secret))
 }
 
-/// Checks that no service or release needs a config.
+/// Checks that a config can be removed.
+///
+/// # Errors
+///
+/// Returns [`ValidationError::Spec`] if a service, job or retained release uses it.
 pub fn config_remove(state: &State, config: &Config) -> Result<(), ValidationError> {
     check_unused(state, "config", &config.spec.name, usage::config(state, config))
 }

@@ -1,4 +1,4 @@
-//! Checks of services whose tasks hand over sockets or state.
+//! Validation of socket and state handover settings.
 
 use super::{ValidationError, spec};
 use gantry_model::function::Function;
@@ -6,7 +6,7 @@ use gantry_model::handover::{Handover, LABEL, SOCKETS_LABEL};
 use gantry_model::job;
 use gantry_model::service::ServiceSpec;
 
-/// Checks the labels, and writes into the template what the nodes must know of them.
+/// Validates the handover labels and copies their values into the task template.
 pub(super) fn check(wanted: &mut ServiceSpec) -> Result<(), ValidationError> {
     let handover = Handover::from_spec(wanted).or_else(spec)?;
     if !handover.is_empty() {
@@ -20,13 +20,19 @@ fn check_kind(wanted: &ServiceSpec, handover: &Handover) -> Result<(), Validatio
     let label = if handover.state.is_some() { LABEL } else { SOCKETS_LABEL };
     let host = wanted.task_template.container_spec.as_ref().and_then(|container| container.host.as_ref());
     if wanted.mode.is_job() || job::is_job(wanted) {
-        spec(format!("label {label}: the tasks of a job have no successors"))
+        spec(format!("label {label}: handover is not supported for jobs"))
     } else if matches!(Function::from_spec(wanted), Ok(Some(_))) {
-        spec(format!("label {label}: a function has a container for each call, and nothing to hand over"))
+        spec(format!(
+            "label {label}: handover is not supported for functions, which use a new container for each call"
+        ))
     } else if handover.state.is_some() && wanted.task_template.singleton {
-        spec(format!("label {label}: a singleton never runs beside its successor"))
+        spec(format!(
+            "label {label}: a singleton cannot hand over state because it never overlaps with its successor"
+        ))
     } else if !handover.sockets.is_empty() && host.is_some_and(|host| !host.network_mode.is_empty()) {
-        spec(format!("label {SOCKETS_LABEL}: the service has the network of another container"))
+        spec(format!(
+            "label {SOCKETS_LABEL}: not supported for a service that shares another container's network"
+        ))
     } else {
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Checks of networks.
+//! Network validation.
 
 use super::{ValidationError, check_dns_name, is_taken, needed_by_releases, spec};
 use crate::allocator::{is_reached_by_nodes, node_addresses, subnets_of};
@@ -12,7 +12,7 @@ use gantry_model::network::{IpamConfig, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_model::task::Task;
 
-/// Whether nodes can make a network with this driver themselves: it is built in, or one of them has such a plug-in.
+/// Returns whether `driver` is a built-in node-local driver or a plugin installed on some node.
 fn is_made_by_nodes(state: &State, driver: &str) -> bool {
     let mut plugins = state.nodes().iter().flat_map(|node| &node.description.engine.plugins);
     match driver {
@@ -22,7 +22,13 @@ fn is_made_by_nodes(state: &State, driver: &str) -> bool {
     }
 }
 
-/// Checks a network that is to be created.
+/// Validates a new network and fills in its defaults.
+///
+/// # Errors
+///
+/// Fails if the name is invalid, reserved or taken, the driver or an option is unsupported, the IPAM settings
+/// are invalid, a subnet overlaps another network or a node address, or a second ingress network is
+/// requested.
 pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpec, ValidationError> {
     check_network_name(&wanted.name)?;
     if is_taken(&wanted.name, state.networks().iter().map(|known| &known.network.spec.name)) {
@@ -30,17 +36,17 @@ pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpe
     }
     if wanted.config_only {
         return spec(
-            "a configuration-only network belongs to one node: create it on each, without --scope swarm",
+            "a configuration-only network is local to a node; create it on each node without --scope swarm",
         );
     }
     match wanted.driver.as_str() {
         "" => wanted.driver = "overlay".to_owned(),
         "overlay" => {}
-        // Each node makes these networks itself, from its own network that `config_from` names.
+        // Each node creates these networks locally, from the configuration network named by `config_from`.
         driver if !wanted.ingress && is_made_by_nodes(state, driver) => {
             if let Some(template) = wanted.contradicted_template() {
                 return spec(format!(
-                    "subnet and options come from network {template} of each node: give none here"
+                    "cannot set a subnet or options: they are taken from network {template} on each node"
                 ));
             }
             wanted.scope = "swarm".to_owned();
@@ -53,13 +59,11 @@ pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpe
         }
     }
     if wanted.config_from.as_ref().is_some_and(|from| !from.network.is_empty()) {
-        return spec(
-            "an overlay network is the same on all nodes: --config-from is for networks that each node makes itself",
-        );
+        return spec("--config-from is only supported for node-local networks, not overlay networks");
     }
     if !matches!(wanted.ipam.driver.as_str(), "" | "default") {
         return spec(format!(
-            "IPAM driver {:?} is not supported in a cluster: only default is",
+            "IPAM driver {:?} is not supported in a cluster; use the default driver",
             wanted.ipam.driver
         ));
     }
@@ -83,8 +87,7 @@ pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpe
     Ok(wanted)
 }
 
-/// Refuses subnets that would have no effect: a second one of the same family, or one of a family that the
-/// network does not use.
+/// Rejects subnets that would have no effect: a second one of the same family, or one of a disabled family.
 fn check_families(wanted: &NetworkSpec) -> Result<(), ValidationError> {
     let mut taken = Vec::new();
     for subnet in wanted.ipam.config.iter().filter_map(|config| Subnet::parse(&config.subnet).ok()) {
@@ -94,7 +97,7 @@ fn check_families(wanted: &NetworkSpec) -> Result<(), ValidationError> {
         }
         if taken.contains(&family) {
             return spec(format!(
-                "an overlay network has one subnet of {family}: give --subnet once for each family"
+                "an overlay network supports only one {family} subnet; pass --subnet once per address family"
             ));
         }
         taken.push(family);
@@ -157,8 +160,8 @@ fn check_subnet(state: &State, config: &mut IpamConfig) -> Result<(), Validation
     }
     if let Some((node, address)) = node_addresses(state).find(|(_, address)| subnet.contains(*address)) {
         return Err(ValidationError::Precondition(format!(
-            "invalid pool request: subnet {subnet} holds the address {address} of node {}: its containers could not reach \
-             that node",
+            "invalid pool request: subnet {subnet} contains address {address} of node {}, which would be \
+             unreachable from containers",
             node.description.hostname
         )));
     }
@@ -179,7 +182,12 @@ fn check_subnet(state: &State, config: &mut IpamConfig) -> Result<(), Validation
     Ok(())
 }
 
-/// Checks that nothing uses a network.
+/// Checks that a network can be removed.
+///
+/// # Errors
+///
+/// Returns [`ValidationError::Precondition`] if a service, retained release or live task uses the network, or
+/// if it is the ingress network and a service depends on it.
 pub fn network_remove(state: &State, network: &ClusterNetwork) -> Result<(), ValidationError> {
     let id = &network.network.id;
     let users: Vec<User> =
@@ -202,8 +210,7 @@ pub fn network_remove(state: &State, network: &ClusterNetwork) -> Result<(), Val
             service.id
         )));
     }
-    // As with Docker, a task that was told to stop does not keep the network in use. Neither does one that
-    // will be told so because its service is gone.
+    // As in Docker, stopping tasks do not keep the network in use. Neither do tasks of a removed service.
     let wanted = |task: &Task| task.service_id.is_empty() || state.service(&task.service_id).is_some();
     let member = state.members_of(id).find(|task| is_live(task) && wanted(task));
     match member {

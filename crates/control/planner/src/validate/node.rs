@@ -1,4 +1,4 @@
-//! Checks of nodes.
+//! Node validation.
 
 use super::ValidationError;
 use crate::state::State;
@@ -6,7 +6,12 @@ use gantry_model::id::NodeId;
 use gantry_model::node::{Node, NodeRole, NodeSpec, NodeState};
 use gantry_model::service::Version;
 
-/// Returns the node with a new specification. The client must have read the node's present version.
+/// Returns `node` with a new spec. `read` is the version that the client last read.
+///
+/// # Errors
+///
+/// Returns [`ValidationError::OutOfSequence`] if `read` is stale, and [`ValidationError::Precondition`] if
+/// the update would demote the last manager.
 pub fn node_update(
     state: &State,
     node: &Node,
@@ -31,12 +36,18 @@ fn managers(state: &State) -> impl Iterator<Item = NodeId> {
     state.nodes().iter().filter(|node| node.spec.role == NodeRole::Manager).map(|node| node.id.clone())
 }
 
-/// Checks that a node may be removed: it is not a manager, and it is down or the removal is forced.
+/// Checks that a node can be removed.
+///
+/// # Errors
+///
+/// Returns [`ValidationError::Precondition`] if the node is a manager, or if it is not down and `force` is
+/// unset.
 pub fn node_remove(node: &Node, force: bool) -> Result<(), ValidationError> {
     let id = &node.id;
     if node.spec.role == NodeRole::Manager {
         return Err(ValidationError::Precondition(format!(
-            "node {id} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal"
+            "node {id} is a cluster manager and is a member of the raft cluster. It must be demoted to \
+             worker before removal"
         )));
     }
     if !force && !matches!(node.status.state, NodeState::Down | NodeState::Disconnected) {

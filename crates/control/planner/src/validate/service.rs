@@ -1,4 +1,4 @@
-//! Checks of services.
+//! Service validation.
 
 use super::{ValidationError, check_dns_name, handover, job, spec};
 use crate::allocator::{is_of_node, network_of};
@@ -19,14 +19,20 @@ use gantry_model::team::named_owner;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 
-/// The smallest CPU limit or reservation, in billionths of a CPU: a thousandth, as in Docker.
+/// Minimum CPU limit or reservation in nano-CPUs: 0.001 CPU, as in Docker.
 const MIN_CPU: i64 = 1_000_000;
 /// The smallest memory limit or reservation, in bytes.
 const MIN_MEMORY: i64 = 4 << 20;
-/// The most tasks that one service may request: more than any cluster runs, and few enough to count.
+/// Maximum number of tasks per service. Above any realistic count, but still bounded.
 const MAX_TASKS: u64 = 10_000_000;
 
-/// Checks the specification of a service that is to be created or to replace `existing`.
+/// Validates and normalizes the spec of a new service, or of an update to `existing`.
+///
+/// # Errors
+///
+/// Fails if a field or label is invalid, the name or a published port is taken, a referenced network, secret,
+/// config or QoS class does not exist, the update would separate replicas from their data, or the owner's
+/// quota would be exceeded.
 pub fn service_spec(
     state: &State,
     mut wanted: ServiceSpec,
@@ -46,8 +52,8 @@ pub fn service_spec(
     handover::check(&mut wanted)?;
     wanted.task_template.lifecycle =
         Lifecycle::from_spec(&wanted).or_else(|error| spec(format!("label {LIFECYCLE_LABEL}: {error}")))?;
-    // The networks stay where the client gave them, beside the template or in it, because it looks for them
-    // there.
+    // Keep the networks in the field that the client used, top-level or template, because it reads them back
+    // from there.
     wanted.networks = wanted.networks.filter(|networks| !networks.is_empty());
     if let Some(networks) = &mut wanted.networks {
         check_networks(state, networks)?;
@@ -68,8 +74,8 @@ pub fn service_spec(
     Ok(wanted)
 }
 
-/// Refuses a change that takes replicas away from their data although it names no other volume, such as spreading
-/// replicas that share one.
+/// Rejects a change that implicitly separates replicas from their data, such as spreading replicas that share
+/// a volume.
 fn check_keeps_volume(
     state: &State,
     wanted: &ServiceSpec,
@@ -82,7 +88,9 @@ fn check_keeps_volume(
         |shared: &&str| volume::is_spread(&existing.spec) && volume::has_own_copy(state, existing, shared);
     if let Some(shared) = volume::shared_by_replicas(wanted).filter(had_own) {
         return spec(format!(
-            "each replica has its own volume {shared}. Without the limit of one replica for each node, or the fixed host port, all would write to that of the first. If you want that, scale the service to 1 first"
+            "each replica has its own volume {shared}: without the one-replica-per-node limit or fixed \
+             host port, all would write to the first replica's volume; to allow this, scale the service to \
+             1 first"
         ));
     }
     let is_spread =
@@ -94,13 +102,14 @@ fn check_keeps_volume(
     };
     match volume::shared_by_replicas(&existing.spec).filter(is_lost) {
         Some(shared) => spec(format!(
-            "the replicas share the volume {shared}, so they cannot be limited to one for each node, or publish a fixed host port. To give each an empty volume of its own, scale the service to 1 first"
+            "the replicas share the volume {shared}, so they cannot be limited to one per node or publish \
+             a fixed host port; to give each its own empty volume, scale the service to 1 first"
         )),
         None => Ok(()),
     }
 }
 
-/// A fixed address or name is that of one container. The others would wait for it for ever, or take it away.
+/// Rejects a static address or container name on multiple replicas, which would compete for it.
 fn check_single(wanted: &ServiceSpec) -> Result<(), ValidationError> {
     let ServiceMode::Replicated { replicas: replicas @ 2.. } = wanted.mode else { return Ok(()) };
     let template = &wanted.task_template;
@@ -109,14 +118,14 @@ fn check_single(wanted: &ServiceSpec) -> Result<(), ValidationError> {
     let names = names.filter(|name| !name.is_empty() && !name.contains("{{"));
     match addresses.map(|address| ("address", address)).chain(names.map(|name| ("name", name))).next() {
         Some((what, one)) => {
-            spec(format!("{replicas} containers can't have the one {what} {one}: remove it, or scale to 1"))
+            spec(format!("{replicas} containers cannot share the {what} {one}; remove it or scale to 1"))
         }
         None => Ok(()),
     }
 }
 
-/// Who changes only the name of a service's image means another image. Clients send the rest as it was, also the id that
-/// only Gantry knows.
+/// Clears the pinned image ID when an update changes only the image name. Clients echo the Gantry-specific ID
+/// back, which would keep the old image.
 fn forget_other_image(wanted: &mut ServiceSpec, existing: Option<&Service>) {
     let Some(old) = existing.filter(|old| old.spec.labels == wanted.labels) else { return };
     let old = old.spec.task_template.container_spec.as_ref();
@@ -128,22 +137,26 @@ fn forget_other_image(wanted: &mut ServiceSpec, existing: Option<&Service>) {
     }
 }
 
-/// A container with the node's network, or with none, can't join the routing mesh. Its tasks would be
-/// rejected for ever.
+/// Rejects ingress ports on the `host` and `none` networks, which cannot join the routing mesh. Every task
+/// would otherwise be rejected.
 fn check_mesh_reaches(wanted: &ServiceSpec) -> Result<(), ValidationError> {
     let alone =
         wanted.effective_networks().iter().find(|config| matches!(config.target.as_str(), "host" | "none"));
     let meshed = wanted.ports().iter().find(|port| port.publish_mode == PublishMode::Ingress);
     let (Some(network), Some(port)) = (alone, meshed) else { return Ok(()) };
     let (network, port) = (&network.target, port.target_port);
-    let hint = if network == "host" { ": publish it with mode=host, or not at all" } else { "" };
+    let hint = if network == "host" { "; publish it with mode=host or remove it" } else { "" };
     spec(format!(
-        "EndpointSpec: port {port} can't be published in the routing mesh from network {network}{hint}"
+        "EndpointSpec: port {port} cannot be published in the routing mesh from network {network}{hint}"
     ))
 }
 
-/// Checks that a service can return to its previous specification. Another service may have published one of
-/// its ports meanwhile, may follow it now, or may have got its part of the quota.
+/// Checks that a service can still be rolled back to its previous spec.
+///
+/// # Errors
+///
+/// Fails if another service now publishes one of its ports, its job settings are no longer valid (for
+/// example, they form a dependency cycle), or the owner's quota no longer admits it.
 pub fn returned_spec(
     state: &State,
     previous: &ServiceSpec,
@@ -169,7 +182,7 @@ fn check_name_is_free(
     Ok(())
 }
 
-/// Checks the labels of the scaler and of functions.
+/// Validates the autoscaling and function labels.
 fn check_labels(wanted: &ServiceSpec) -> Result<(), ValidationError> {
     crate::autoscaler::Policy::from_spec(wanted).map(drop).or_else(spec)?;
     Function::from_spec(wanted).map(drop).or_else(spec)
@@ -242,7 +255,7 @@ fn check_container(container: &ContainerSpec) -> Result<(), ValidationError> {
     Ok(())
 }
 
-/// Reports mistakes in `{{…}}` now. Otherwise the user would only see a task that can never start.
+/// Validates `{{…}}` templates up front. Otherwise the user would only see a task that never starts.
 fn check_templates(wanted: &ServiceSpec) -> Result<(), ValidationError> {
     let Some(container) = &wanted.task_template.container_spec else { return Ok(()) };
     task_template::check(wanted, container)
@@ -265,7 +278,7 @@ fn check_resources(resources: Option<&TaskResources>) -> Result<(), ValidationEr
     {
         let (kind, value) = (bad.kind(), bad.value());
         return spec(format!(
-            "invalid generic resource {kind}={value}: it needs a kind, and no negative number"
+            "invalid generic resource {kind}={value}: a kind and a non-negative value are required"
         ));
     }
     Ok(())
@@ -282,7 +295,7 @@ fn check_restart(template: &TaskSpec) -> Result<(), ValidationError> {
     Ok(())
 }
 
-/// Warnings about settings of a checked specification that have no effect here.
+/// Returns warnings about ineffective or risky settings in a validated spec.
 pub fn service_warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
     let preferences = &wanted.task_template.placement.preferences;
     let descriptors = preferences.iter().map(|preference| {
@@ -296,23 +309,25 @@ pub fn service_warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
     preferences.chain(others).chain(data).chain(job::warnings(state, wanted)).collect()
 }
 
-/// Warns of two containers that would write to the same data.
+/// Warns if two containers would write to the same data.
 fn data_warning(wanted: &ServiceSpec) -> Option<String> {
     let starts_first =
         wanted.update_config.as_ref().is_some_and(|config| config.order() == UpdateOrder::StartFirst);
     if let Some(source) = volume::exclusive_source(wanted).filter(|_| starts_first) {
         return Some(format!(
-            "update order start-first has no effect: the old and the new container would both write to {source}. Mount it read-only if the service does not write to it"
+            "update order start-first has no effect: the old and the new container would both write to \
+             {source}. Mount it read-only if the service does not write to it"
         ));
     }
     let shared = volume::shared_by_replicas(wanted)?;
     Some(format!(
-        "all replicas write to the volume {shared} and run on its node. To give each a new, empty volume of its own, name it {shared}-{{{{.Task.Slot}}}}"
+        "all replicas write to the volume {shared} and run on its node. To give each a new, empty volume \
+         of its own, name it {shared}-{{{{.Task.Slot}}}}"
     ))
 }
 
-/// Containers with an address of the LAN reply directly, with that address, and not through the node that got
-/// the request.
+/// Warns about published ports on a node-local network. Containers with a LAN address reply directly,
+/// bypassing the node that received the request.
 fn unanswered_ports(state: &State, wanted: &ServiceSpec) -> Option<String> {
     if wanted.ports().is_empty() {
         return None;
@@ -321,7 +336,8 @@ fn unanswered_ports(state: &State, wanted: &ServiceSpec) -> Option<String> {
         wanted.effective_networks().iter().filter_map(|config| network_of(state, &config.target));
     let name = &networks.find(|network| network.is_of_nodes())?.network.spec.name;
     Some(format!(
-        "published ports may not answer: tasks in network {name} reply by the LAN, not by the node that was asked; call them at their own addresses there"
+        "published ports may not respond: tasks on network {name} reply directly over the LAN, bypassing \
+         the node that received the request; connect to the task addresses instead"
     ))
 }
 
@@ -334,8 +350,8 @@ fn check_networks(state: &State, networks: &mut Vec<NetworkAttachmentConfig>) ->
         }
         config.target = network.network.id.to_string();
     }
-    // A network may be named twice, by name and by id or with different aliases. A task joins it once, with
-    // all of these aliases.
+    // A network may be listed twice, by name and ID or with different aliases. Merge the entries so that a
+    // task joins it once.
     let mut once: Vec<NetworkAttachmentConfig> = Vec::with_capacity(networks.len());
     for config in networks.drain(..) {
         match once.iter_mut().find(|other| other.target == config.target) {
@@ -351,7 +367,7 @@ fn check_networks(state: &State, networks: &mut Vec<NetworkAttachmentConfig>) ->
     Ok(())
 }
 
-/// A client may name a secret without knowing its id.
+/// Resolves secret references, which may omit the ID, and checks their targets.
 fn check_secrets(state: &State, container: &mut ContainerSpec) -> Result<(), ValidationError> {
     let mut targets: HashMap<String, String> = HashMap::new();
     for reference in &mut container.secrets {

@@ -1,15 +1,19 @@
-//! Checks of the cluster's own specification.
+//! Swarm spec validation.
 
 use super::{ValidationError, spec};
 use gantry_model::swarm::SwarmSpec;
 
-/// Shortest lifetime of a node's certificate, in nanoseconds, the same as in Docker.
+/// Minimum node certificate lifetime, in nanoseconds. Matches Docker.
 const MIN_CERT_EXPIRY: i64 = 3_600_000_000_000;
-/// Longest time between two heartbeats of an agent, in nanoseconds. A lost node must be noticed within the
-/// day.
+/// Maximum agent heartbeat period, in nanoseconds. Ensures that a lost node is detected within a day.
 const MAX_HEARTBEAT_PERIOD: i64 = 3_600_000_000_000;
 
-/// Checks the cluster's specification.
+/// Validates the swarm spec and fills in its name.
+///
+/// # Errors
+///
+/// Fails if the name is not `default`, the certificate expiry or heartbeat period is out of range, or an
+/// external CA, signing CA or default log driver is set.
 pub fn swarm_spec(mut wanted: SwarmSpec) -> Result<SwarmSpec, ValidationError> {
     if wanted.name.is_empty() {
         wanted.name = "default".to_owned();
@@ -25,12 +29,10 @@ pub fn swarm_spec(mut wanted: SwarmSpec) -> Result<SwarmSpec, ValidationError> {
         return spec("external CAs are not supported: the cluster signs its certificates itself");
     }
     if !(wanted.ca_config.signing_ca_cert.is_empty() && wanted.ca_config.signing_ca_key.is_empty()) {
-        return spec("a signing CA of one's own is not supported: the cluster makes its own");
+        return spec("a custom signing CA is not supported: the cluster generates its own");
     }
     if wanted.task_defaults.log_driver.as_ref().is_some_and(|driver| !driver.name.is_empty()) {
-        return spec(
-            "a log driver for all tasks is not supported here: give each node its default by --log-driver",
-        );
+        return spec("a cluster-wide default log driver is not supported; set --log-driver on each node");
     }
     let heartbeat = wanted.dispatcher.heartbeat_period;
     if heartbeat < 0 {

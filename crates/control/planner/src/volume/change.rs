@@ -1,4 +1,4 @@
-//! Finds the changes of a service that would leave its data behind.
+//! Detects service changes that would leave existing data behind.
 
 use super::{anonymous_paths, is_spread, record, shared_by_replicas};
 use crate::state::State;
@@ -24,7 +24,7 @@ fn has_data(state: &State, name: &str) -> bool {
     record(state, name).is_some_and(|bound| !bound.provisional)
 }
 
-/// Returns the existing data that `service` has with this spec.
+/// Returns the existing data that `service` would mount under `spec`.
 fn data<'s>(state: &State, service: &'s Service, spec: &'s ServiceSpec) -> Vec<Data<'s>> {
     let (replica, template) = (first_replica(service, spec), &spec.task_template);
     let named = template.mounts().iter().filter(|mount| mount.is_writable_data()).filter_map(|mount| {
@@ -42,7 +42,7 @@ fn data<'s>(state: &State, service: &'s Service, spec: &'s ServiceSpec) -> Vec<D
     named.chain(anonymous.filter(|it| has_data(state, &it.name))).collect()
 }
 
-/// Returns the data of `old` that `new` does not have at the same mount point, each with what `new` mounts in its place.
+/// Returns the data that `new` no longer mounts at the same path, each with the replacement mount, if any.
 fn dropped<'s>(state: &State, old: &'s Service, new: &'s ServiceSpec) -> Vec<(Data<'s>, Option<&'s Mount>)> {
     let (kept, mounts) = (data(state, old, new), new.task_template.mounts());
     let is_dropped = |(it, mount): &(Data<'_>, Option<&Mount>)| {
@@ -58,7 +58,7 @@ fn dropped<'s>(state: &State, old: &'s Service, new: &'s ServiceSpec) -> Vec<(Da
     data(state, old, &old.spec).into_iter().map(with_replacement).filter(is_dropped).collect()
 }
 
-/// Returns the reason to refuse a switch between `gantry up` and `stack deploy`. They name anonymous volumes
+/// Returns why a switch between `gantry up` and `stack deploy` must be rejected. They name anonymous volumes
 /// differently, so the same Compose file would get an empty one.
 pub(crate) fn refusal(state: &State, old: &Service, new: &ServiceSpec) -> Option<String> {
     if old.spec.labels.contains_key(LABEL_SERVICE) == new.labels.contains_key(LABEL_SERVICE) {
@@ -68,18 +68,21 @@ pub(crate) fn refusal(state: &State, old: &Service, new: &ServiceSpec) -> Option
         .into_iter()
         .find(|(data, mount)| data.is_anonymous && mount.is_none_or(Mount::is_anonymous))?;
     Some(format!(
-        "{mount_point} would become empty, because `gantry up` and `stack deploy` use different anonymous volumes. To keep the data, mount the volume {name} there as an external one. To start empty, run `gantry service rm {}` first",
+        "{mount_point} would become empty because `gantry up` and `stack deploy` use different anonymous \
+         volumes; to keep the data, mount {name} there as an external volume; to start empty, run `gantry \
+         service rm {}` first",
         new.name
     ))
 }
 
-/// Returns a warning for each mount point at which `new` has other data than `old`, which it updates or replaces.
+/// Returns a warning for each mount point whose data changes when `new` updates or replaces `old`.
 pub fn warnings(state: &State, old: &Service, new: &ServiceSpec) -> Vec<String> {
     let inherits = old.spec.name == new.name && new.task_template.writable_volumes_from().next().is_some();
     let replaced = dropped(state, old, new).into_iter().filter(|(_, mount)| mount.is_some() || inherits);
     let warning = |(Data { name, mount_point, .. }, _)| {
         format!(
-            "service {} does not get the data that {} had at {mount_point}. That stays in {name}, and is not copied. To keep using it, mount it there",
+            "service {} will not see the data that {} had at {mount_point}: the data remains in {name} and \
+             is not copied; mount it there to keep using it",
             new.name,
             if old.spec.name == new.name { "it" } else { &old.spec.name }
         )
@@ -87,19 +90,21 @@ pub fn warnings(state: &State, old: &Service, new: &ServiceSpec) -> Vec<String> 
     replaced.map(warning).collect()
 }
 
-/// Warns if replicas switch between one shared volume and one each. Only the records show that after a scale to zero
-/// or a removal of the service.
+/// Warns if replicas switch between a shared volume and per-replica volumes. Uses the records, which outlive
+/// a scale to zero or service removal.
 pub(crate) fn sharing_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     let has_second = |name: &str| has_data(state, &Volume::slot_record(name, 2));
     if let Some(name) = shared_by_replicas(spec).filter(|name| has_second(name)) {
         return Some(format!(
-            "the replicas after the first no longer use their own volumes {name}. To keep those, allow only one replica per node"
+            "replicas other than the first will no longer use their own instances of volume {name}; to \
+             keep them, allow only one replica per node"
         ));
     }
     let is_spread = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. }) && is_spread(spec);
     let mounts = spec.task_template.mounts().iter().filter(|mount| is_spread && mount.is_writable_data());
     let name = mounts.map(|mount| &mount.source).find(|name| has_data(state, name) && !has_second(name))?;
     Some(format!(
-        "only the first replica has the data of volume {name}. The others run on other nodes, each with its own volume"
+        "only the first replica has the data of volume {name}. The others run on other nodes, each with \
+         its own volume"
     ))
 }

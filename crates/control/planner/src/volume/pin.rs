@@ -1,8 +1,8 @@
 //! Pins the bind mounts of applications to nodes.
 //!
-//! Nodes report their volumes, but not their directories. So the node of a host path is decided once, when the first
-//! deployment that mounts it is submitted. Each service has its own record, because constraints may put two services
-//! with the same path on different nodes.
+//! Nodes report their volumes, but not their directories. So the node of a host path is decided once, when
+//! the first deployment that mounts it is submitted. Each service has its own record, because constraints may
+//! put two services with the same path on different nodes.
 
 use super::{Location, Need, Unavailable, locate_service, only, put, record, reported, stored, writer};
 use crate::change::Change;
@@ -27,25 +27,26 @@ use std::sync::Arc;
 
 const ADD_CONSTRAINT: &str = "add deploy.placement.constraints: [node.hostname == NAME]";
 
-/// Where a deployment comes from.
+/// The origin of a deployment.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Origin {
     /// The node that has the client's files. `None` if the client is remote, or has not read any files.
     pub node: Option<NodeId>,
-    /// Whether it is a rollback. That moves no pin, because the data on the earlier node is stale.
+    /// Whether the deployment is a rollback. Rollbacks never move pins, because the data on the earlier node
+    /// is stale.
     pub is_rollback: bool,
 }
 
-/// What a deployment does to the pins of its application.
+/// A deployment's changes to its application's pins.
 #[derive(Debug, Default)]
 pub struct Pins {
-    /// The writes of the records.
+    /// Writes to the pin records.
     pub changes: Vec<Change>,
-    /// What the user may not expect.
+    /// Warnings to show to the user.
     pub warnings: Vec<String>,
 }
 
-/// Why a service could not run with its host paths.
+/// An error from pinning a service's host paths.
 #[derive(Debug, thiserror::Error)]
 #[error("service {service}: {reason}")]
 pub struct PinError {
@@ -67,8 +68,8 @@ pub(crate) fn records_of(spec: &ServiceSpec) -> Vec<String> {
 ///
 /// # Errors
 ///
-/// Fails if it is not clear which node has a new path, if a service could not run on the node of its paths, or if a
-/// path that is to move is still in use.
+/// Fails if it is not clear which node has a new path, if a service could not run on the node of its paths,
+/// or if a path that is to move is still in use.
 pub fn plan(
     state: &State,
     application: &str,
@@ -82,7 +83,7 @@ pub fn plan(
     if specs.is_empty() {
         return Ok(Pins::default());
     }
-    // The other services with the same path follow these.
+    // Pin services with a node constraint first, so that others with the same path follow them.
     specs.sort_by_cached_key(|spec| !names_node(spec));
     let is_kept = |service: &&Arc<Service>| {
         !deployment.remove_first.contains(&service.id)
@@ -96,7 +97,7 @@ pub fn plan(
     }
     let mut pinner = Pinner { draft: Draft::new(state, now, ids), origin, mounted, warnings: Vec::new() };
     for spec in specs {
-        // Nothing may prevent `compose stop`. The service is checked when it starts again.
+        // `compose stop` must always succeed. The service is checked when it starts again.
         if let Err(reason) = pinner.service(spec)
             && !spec.is_stopped()
         {
@@ -138,7 +139,8 @@ fn of_application<'s>(state: &'s State, name: &str) -> Vec<Typed<'s, Volume>> {
     state.resources().all::<Volume>().filter(is_own).collect()
 }
 
-/// Returns those of them with the same path, including those of services that were removed or renamed.
+/// Returns the application's pins for the same path as `name`, including those of removed or renamed
+/// services.
 fn of_path<'s>(state: &'s State, name: &str) -> Vec<Typed<'s, Volume>> {
     let mut pins = of_application(state, name);
     pins.retain(|other| Volume::host_path(&other.metadata.name) == Volume::host_path(name));
@@ -149,7 +151,7 @@ fn nodes_of_path<'s>(state: &'s State, name: &str) -> BTreeSet<&'s NodeId> {
     of_path(state, name).into_iter().map(|other| &other.spec.node_id).collect()
 }
 
-/// The pins of one deployment, while they are decided.
+/// Working state for pinning one deployment.
 struct Pinner<'p> {
     draft: Draft<'p>,
     origin: &'p Origin,
@@ -164,7 +166,7 @@ impl Pinner<'_> {
         let nodes = self.draft.state.nodes().iter();
         let suited: Vec<Arc<Node>> = nodes.filter(|node| constraints.met_by(node)).cloned().collect();
         if suited.is_empty() {
-            // The check of the deployment says so, with the constraints.
+            // The deployment's preflight check reports unsatisfiable constraints.
             return Ok(());
         }
         let (may_move, mut is_new) = (!self.origin.is_rollback && !spec.is_stopped(), false);
@@ -173,7 +175,7 @@ impl Pinner<'_> {
             if constraints.names_node() && (may_move || !is_pinned) {
                 self.follow_constraint(&name, &suited)?;
             } else if !is_pinned {
-                // The project's own directories are on the client's node, whatever the constraints say.
+                // The project's own directories are on the client's node, regardless of constraints.
                 let dir = spec.labels.get(LABEL_DIR).map_or("", String::as_str);
                 let is_own = Volume::host_path(&name).is_some_and(|host| is_below(&host.path, dir));
                 let node =
@@ -185,14 +187,14 @@ impl Pinner<'_> {
         self.check(spec, &constraints, is_new)
     }
 
-    /// Chooses the node for a new record of a service whose constraints name none. `suited` is the only node that
-    /// meets them.
+    /// Chooses the node for a new pin when no constraint names one. `suited` is set if exactly one node meets
+    /// the constraints.
     fn first_node(&self, name: &str, suited: Option<&NodeId>) -> Result<NodeId, ValidationError> {
         let (state, data) = (&self.draft.state, Volume::describe(name));
         let nodes = nodes_of_path(state, name);
         if nodes.len() > 1 {
             return refuse(format!(
-                "the application has used {data} on several nodes. To choose one, {ADD_CONSTRAINT}"
+                "the application has used {data} on several nodes; to choose one, {ADD_CONSTRAINT}"
             ));
         }
         if let Some(node) =
@@ -202,16 +204,19 @@ impl Pinner<'_> {
         }
         let Some(origin) = &self.origin.node else {
             return refuse(format!(
-                "cannot tell which node has {data}. Run `gantry up` on that node, or {ADD_CONSTRAINT}. If all nodes have it, use the long syntax with bind.create_host_path: false"
+                "cannot determine which node has {data}; run `gantry up` on that node or {ADD_CONSTRAINT}; \
+                 if all nodes have it, use the long syntax with bind.create_host_path: false"
             ));
         };
-        // On another manager, the project may be in another directory. Then `./data` is another path, and empty.
+        // On another manager, the project may be in a different directory, where `./data` would be empty.
         let is_replaced = |old: &Typed<'_, Volume>| {
             old.spec.node_id != *origin && !self.mounted.contains_key(Volume::name_of(&old.metadata.name))
         };
         match of_application(state, name).into_iter().find(is_replaced) {
             Some(old) => refuse(format!(
-                "{data} would be pinned to this node, but the application has used {} on node {}. Run `gantry up` there, or {ADD_CONSTRAINT}. If that data is no longer needed, run `gantry resource rm volume {}`",
+                "{data} would be pinned to this node, but the application has used {} on node {}; run \
+                 `gantry up` there or {ADD_CONSTRAINT}; if that data is no longer needed, run `gantry \
+                 resource rm volume {}`",
                 Volume::describe(&old.metadata.name),
                 hostname(state, &old.spec.node_id),
                 old.metadata.name
@@ -220,12 +225,12 @@ impl Pinner<'_> {
         }
     }
 
-    /// Pins a record to the node that a constraint names. Services that have shared the path follow, unless their own
-    /// constraints name a node.
+    /// Pins a record to the node that a constraint names. Services that have shared the path follow, unless
+    /// their own constraints name a node.
     fn follow_constraint(&mut self, name: &str, suited: &[Arc<Node>]) -> Result<(), ValidationError> {
         let state = &self.draft.state;
         let from = record(state, name).map(|pin| &pin.node_id);
-        // A machine that has joined again is in the cluster twice, with one host name.
+        // A machine that rejoined appears twice with the same hostname.
         let rank = |node: &&Arc<Node>| (node.status.state == NodeState::Ready, Some(&node.id) == from);
         let Some(to) = suited.iter().max_by_key(rank) else { return Ok(()) };
         let mut moving = Vec::new();
@@ -238,7 +243,8 @@ impl Pinner<'_> {
             // A copy that was made before the writer stopped would lack its last writes.
             if let Some((task, node)) = writer(state, &metadata.name, &spec.node_id) {
                 return refuse(format!(
-                    "move {} to node {}: service {} still uses it on node {}. Stop it with `gantry compose stop`, copy the data, and run `gantry up` again",
+                    "cannot move {} to node {}: service {} still uses it on node {}; stop it with `gantry \
+                     compose stop`, copy the data, and run `gantry up` again",
                     Volume::describe(name),
                     to.description.hostname,
                     task.service_name,
@@ -261,7 +267,8 @@ impl Pinner<'_> {
         Ok(())
     }
 
-    /// Refuses a service that could never run where its data is, and tells the user where that is.
+    /// Rejects a service that could never run on the node with its data, and warns about unexpected
+    /// placement.
     fn check(
         &mut self,
         spec: &ServiceSpec,
@@ -271,33 +278,32 @@ impl Pinner<'_> {
         let Location { node, volume } = match locate_service(&self.draft.state, spec) {
             Ok(Some(location)) => location,
             Err(split @ Unavailable::Split(_)) => {
-                return refuse(format!(
-                    "{split}. To use a host path on the node of a volume, {ADD_CONSTRAINT}"
-                ));
+                return refuse(format!("{split}; to use a host path on a volume's node, {ADD_CONSTRAINT}"));
             }
-            // A host path has no id by which a machine that has joined again could be recognized.
+            // Unlike a volume, a host path has no data ID that identifies a rejoined machine.
             Err(Unavailable::NodeRemoved { volume, .. }) if Volume::host_path(&volume).is_some() => {
                 return refuse(format!(
-                    "{} is pinned to a node that has left the cluster. To use the node that has it now, run `gantry volume bind {volume} NODE`",
+                    "{} is pinned to a node that has left the cluster; to use the node that has it now, \
+                     run `gantry volume bind {volume} NODE`",
                     Volume::describe(&volume)
                 ));
             }
-            // Its tasks wait, and say why.
+            // Other problems are reported in the status of the pending tasks.
             Ok(None) | Err(_) => return Ok(()),
         };
         let (service, data, host) = (&spec.name, Volume::describe(&volume), &node.description.hostname);
         if !constraints.met_by(&node) {
             return refuse(format!(
-                "{data} is on node {host}, which does not meet the constraints. To use another node, copy the data there, {ADD_CONSTRAINT}, and run `gantry up`"
+                "{data} is on node {host}, which does not meet the constraints; to use another node, copy \
+                 the data there, {ADD_CONSTRAINT}, and run `gantry up`"
             ));
         }
         if constraints.names_node() || self.draft.state.nodes().len() < 2 {
             return Ok(());
         }
         if self.origin.node.as_ref().is_some_and(|origin| *origin != node.id) {
-            self.warnings.push(format!(
-                "service {service} uses {data} on node {host}, and not the files on this node"
-            ));
+            self.warnings
+                .push(format!("service {service} uses {data} on node {host}, not the files on this node"));
         } else if is_new {
             self.warnings.push(format!("service {service} runs only on node {host}, which has {data}"));
         }
@@ -305,24 +311,25 @@ impl Pinner<'_> {
     }
 }
 
-/// Returns the node that has the data of a one-off container like those of a service, or `None` if it needs none.
-/// A host path that is not pinned yet is that of `here`, the node that the client has asked.
+/// Locates the data for a one-off container of a service, or returns `None` if it needs none. Unpinned host
+/// paths default to `here`, the node that received the request.
 ///
 /// # Errors
 ///
-/// Says why no node can give the container its data.
+/// Returns [`Unavailable`] if the data is missing, being moved or split across nodes, or if its node cannot
+/// be determined.
 pub fn locate_one_off(
     state: &State,
     spec: &ServiceSpec,
     here: &NodeId,
     now: Timestamp,
 ) -> Result<Option<Location>, Unavailable> {
-    // The draft is not written, so its ids do not matter.
+    // The draft is discarded, so the seed does not matter.
     let mut ids = Ids::new([0; 32]);
     let mut draft = Draft::new(state, now, &mut ids);
     let records = records_of(spec);
     for name in records.iter().filter(|name| stored(state, name).is_none()) {
-        // If the service has another path on another node, the client's project is in another directory, and this
+        // A different path pinned to another node means that the client's project directory differs, so this
         // path would be empty.
         let is_replaced = |old: &Typed<'_, Volume>| {
             let old_name = Volume::name_of(&old.metadata.name);
@@ -338,11 +345,12 @@ pub fn locate_one_off(
     locate_service(&draft.state, spec)
 }
 
-/// Returns the pin of a service in the task's application that mounts one of the task's volumes. If the task created
-/// the volume on another node, that service could never run.
+/// Returns the pin of a service in the task's application that mounts one of the task's volumes. If the task
+/// created the volume on another node, that service could never run.
 pub(super) fn of_sharer(state: &State, task: &Task, needs: &[Need]) -> Option<Location> {
     let application = task.service_labels.get(LABEL_STACK).filter(|_| !needs.is_empty())?;
-    // A deployment creates services in the order of their dependencies, so some exist only in the application.
+    // A deployment creates services in the order of their dependencies, so some exist only in the
+    // application.
     let planned = state.resources().get::<Application>(application).into_iter();
     let planned = planned.flat_map(|it| it.spec.services.values()).map(|service| &service.spec);
     let mut specs = state.services_of_stack(application).map(|service| &service.spec).chain(planned);
@@ -360,7 +368,7 @@ pub(super) fn of_sharer(state: &State, task: &Task, needs: &[Need]) -> Option<Lo
     })
 }
 
-/// Pins a service of the previous release that has no live task: to the node of its last one, or to the only node.
+/// Pins an idle service created by the previous release to its last task's node, or to the only node.
 pub(super) fn observe_idle(draft: &mut Draft<'_>, service: &Service) {
     let (state, mut names) = (&draft.state, records_of(&service.spec));
     names.retain(|name| stored(state, name).is_none());

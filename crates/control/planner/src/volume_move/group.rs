@@ -17,27 +17,27 @@ use gantry_resources::volume::Volume;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Volumes of one node that the same tasks mount, directly or through others.
+/// A node's volumes that are connected, directly or transitively, by the tasks that mount them.
 pub(super) struct Group {
-    /// The names of their records, sorted.
+    /// Volume record names, sorted.
     pub records: Vec<String>,
-    /// The names of the services and jobs of those tasks, sorted.
+    /// Names of the services and jobs that use the volumes, sorted.
     pub services: Vec<String>,
-    /// The live tasks, and probes without an id for those that the services would create.
+    /// The live tasks, plus placeholders with no ID for tasks that the services would create.
     tasks: Vec<Task>,
 }
 
-/// Whether a task mounts a volume with one of these records.
+/// Returns whether a task mounts a volume in `records`.
 pub(super) fn mounts(state: &State, task: &Task, records: &[String]) -> bool {
     record_names(state, task).iter().any(|record| records.contains(record))
 }
 
-/// Whether a task uses the volumes or a namespace of one of these services.
+/// Returns whether a task shares volumes or a namespace with one of `services`.
 pub(super) fn follows(task: &Task, services: &[String]) -> bool {
     companions(&task.spec).any(|companion| services.iter().any(|service| service == companion))
 }
 
-/// Whether a task runs to its end.
+/// Returns whether a task belongs to a job.
 pub(super) fn is_job(task: &Task) -> bool {
     task.work.is_some() || task.job_iteration.is_some()
 }
@@ -47,8 +47,8 @@ fn companions(template: &TaskSpec) -> impl Iterator<Item = &str> {
     options.flat_map(HostOptions::companions)
 }
 
-/// Returns the tasks that a service would create for the slots that may have one of these records. So the volumes of a
-/// service that is stopped or scaled down stay together too.
+/// Builds placeholder tasks for the slots that may use `records`, so that the volumes of a stopped or
+/// scaled-down service also move together.
 fn probes(service: &Service, records: &BTreeSet<String>) -> Vec<Task> {
     let spec = &service.spec;
     let replica =
@@ -75,10 +75,10 @@ fn probes(service: &Service, records: &BTreeSet<String>) -> Vec<Task> {
 }
 
 impl Group {
-    /// Returns the group that some of a node's records belong to.
+    /// Collects the group that contains the `seed` records on `source`.
     pub fn collect(state: &State, source: &Node, seed: &[String]) -> Self {
         let here = state.resources().all::<Volume>().filter(|record| record.spec.node_id == source.id);
-        // A host path stays, so `check_target` refuses the services that need it.
+        // Host paths cannot move, so `check_target` rejects services that need one.
         let here = here.filter(|record| Volume::host_path(&record.metadata.name).is_none());
         let here: BTreeSet<String> = here.map(|record| record.metadata.name.clone()).collect();
         let mut rest: Vec<(Task, Vec<String>)> = Vec::new();
@@ -124,7 +124,8 @@ impl Group {
             let name = &task.service_name;
             if task.spec.lifecycle == Lifecycle::Once && task.may_have_run() && !task.is_stopped_by_user() {
                 return refuse(format!(
-                    "service {name} is running, and its restart policy allows no second start. Wait until it has ended, or run `gantry compose stop`"
+                    "service {name} is running and its restart policy does not allow a restart; wait for \
+                     it to exit or run `gantry compose stop`"
                 ));
             }
             let stays = |other: &&Arc<Task>| {
@@ -135,7 +136,8 @@ impl Group {
             };
             if let Some(other) = state.tasks_of_node(&task.node_id).find(stays) {
                 return refuse(format!(
-                    "service {name} shares namespaces or volumes with {}, of which a replica would stay behind. Stop {name} first",
+                    "service {name} shares namespaces or volumes with {}, which has a replica that would \
+                     stay behind; stop {name} first",
                     other.service_name
                 ));
             }
@@ -147,7 +149,7 @@ impl Group {
     pub fn check_target(&self, state: &State, records: &[String], target: &Node) -> Result<()> {
         let (host, index) = (&target.description.hostname, state.index());
         if !is_open(target) {
-            return refuse(format!("node {host} is down, paused or drained. Choose an active node"));
+            return refuse(format!("node {host} is down, paused or drained; choose an active node"));
         }
         self.check_interruptible(state)?;
         let cannot_run = |task: &Task, reason: String| -> Result<()> {
@@ -174,7 +176,8 @@ impl Group {
                 Ok(_) => {}
             }
         }
-        // A companion that does not run would fail the filter on any node.
+        // Skip placeholders that need a co-located service, which would fail on every node while it is not
+        // running.
         let is_probe = |task: &&Task| task.id.is_empty() && companions(&task.spec).next().is_none();
         for probe in self.tasks.iter().filter(is_probe) {
             if let Some(reason) = why_not(&after, probe, target) {
@@ -184,7 +187,8 @@ impl Group {
         let live = self.tasks.iter().filter(|task| !task.id.is_empty() && !is_job(task));
         let by_slot: BTreeMap<_, &Task> = live.map(|task| ((&task.service_id, task.slot), task)).collect();
         let mut waiting: Vec<&Task> = by_slot.into_values().collect();
-        // Each task takes resources from the next, and may be the companion that it needs.
+        // Place tasks one at a time, since each consumes resources and may satisfy another's co-location
+        // requirement.
         while let Some(first) = waiting.first().copied() {
             let Some(position) = waiting.iter().position(|task| why_not(&after, task, target).is_none())
             else {

@@ -1,4 +1,4 @@
-//! Deployments of applications: their order, failures and releases, and changes of the leader in between.
+//! Tests for application deployments: ordering, failures, releases and leader changes.
 
 mod lifecycle;
 
@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 
 type Services = BTreeMap<String, Component>;
 
-/// A world with a deployment controller.
+/// A simulated cluster with a deployment controller.
 struct Cluster {
     world: World,
     deployer: Deployer,
@@ -36,7 +36,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster that may still return to the previous release.
+    /// Creates a cluster that can still be downgraded to the previous release.
     fn upgraded() -> Self {
         let mut cluster = Self::new(1);
         cluster.world.lower_feature_version();
@@ -91,7 +91,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Lets the controller write all that it can. The orchestrator does not run in between, as may happen.
+    /// Runs the controller until it is idle, without running the orchestrator in between.
     fn plan(&mut self) {
         for _ in 0..20 {
             let plan = self.deployer.plan(&self.world.state, self.world.now, &mut self.world.ids);
@@ -111,7 +111,7 @@ impl Cluster {
         id
     }
 
-    /// Returns why a rollback to release 1 with these services is refused.
+    /// Returns the error from rolling back to release 1 with these services, if any.
     fn rollback_refusal(&self, services: &Services) -> Option<String> {
         let specs = services.values().map(|it| &it.spec);
         references::check_rollback(&self.world.state, "shop", 1, specs).err().map(|it| it.to_string())
@@ -225,7 +225,7 @@ fn services_are_written_in_dependency_order_and_only_if_changed() {
     let mut cluster = Cluster::new(2);
     cluster.submit(shop(1)).unwrap();
     cluster.plan();
-    assert_eq!(cluster.status().progress["web"].message, "waits for migrate");
+    assert_eq!(cluster.status().progress["web"].message, "waiting for migrate");
     assert_eq!(cluster.submit(shop(2)), Err(ValidationError::OutOfSequence));
     let first = cluster.finish_with(|cluster| cluster.check_order(1));
     assert_eq!(
@@ -275,7 +275,7 @@ fn a_rollback_does_not_get_the_secret_of_another_owner() {
         id = cluster.create_secret("word", owner);
         let refusal = cluster.rollback_refusal(&services).unwrap_or_default();
         assert_eq!(
-            refusal.contains("secret word was removed, and one of another owner"),
+            refusal.contains("secret word was replaced by one with a different owner"),
             is_refused,
             "{refusal}"
         );
@@ -294,7 +294,7 @@ fn a_rollback_says_which_network_is_gone_and_what_to_do() {
     services.get_mut("web").unwrap().spec.task_template.networks.push(network);
     assert_eq!(
         cluster.rollback_refusal(&services).unwrap(),
-        "roll back shop to release 1: its network back was removed, for example by `docker stack rm`. Run `gantry up` with the Compose files of that release instead, or create the network again if it is external"
+        "cannot roll back shop to release 1: its network back was removed, for example by `docker stack rm`; run `gantry up` with that release's Compose files instead, or recreate the network if it is external"
     );
     cluster.world.create_network("back", NetworkSpec::default());
     assert_eq!(cluster.rollback_refusal(&services), None);
@@ -337,7 +337,7 @@ fn a_service_that_has_completed_is_not_healthy() {
     cluster.world.steps(10);
     assert_eq!(
         cluster.finish_with(|_| ()).reason(),
-        "service db: it has ended, and web waits until it is healthy"
+        "service db: it exited, but web requires it to be healthy"
     );
 }
 
@@ -354,10 +354,7 @@ fn failed_releases_are_listed_and_never_displace_the_good_one() {
         (12, (1, "succeeded"), "web:1")
     );
     assert!(
-        releases[11]
-            .status
-            .reason
-            .starts_with("service web: the new version failed, and the old one is back")
+        releases[11].status.reason.starts_with("service web: the new version failed and was rolled back")
     );
 }
 
@@ -414,7 +411,7 @@ fn a_deployment_fails_if_somebody_else_scales_its_service_to_zero() {
     cluster.world.update(&id, |spec| spec.mode = replicated("web", 0).mode);
     assert_eq!(
         cluster.finish_with(|_| ()).reason(),
-        "service web: somebody else stopped it or scaled it to zero during the deployment"
+        "service web: another client stopped it or scaled it to zero during the deployment"
     );
     assert_eq!(cluster.releases(), [(1, "succeeded"), (2, "failed")]);
     let stopped = cluster.deploy([component(replicated("web", 0), "web:2", &[])].into());
@@ -457,7 +454,7 @@ fn a_name_that_somebody_else_takes_meanwhile_is_left_alone() {
     let reason = cluster.finish_with(|_| ()).reason();
     assert_eq!(
         (reason.as_str(), cluster.image("web")),
-        ("service web: somebody else has created service web meanwhile: deploy again", "app:1")
+        ("service web: another client created service web during the deployment; deploy again", "app:1")
     );
 }
 
@@ -470,7 +467,10 @@ fn nobody_waits_for_a_node_that_is_down_or_for_ever_for_one_that_does_not_exist(
     let mut nowhere = replicated("web", 1);
     nowhere.task_template.placement.constraints.push("node.hostname==other".into());
     assert!(
-        cluster.deploy([component(nowhere, "app", &[])].into()).reason().contains("no node can run it now")
+        cluster
+            .deploy([component(nowhere, "app", &[])].into())
+            .reason()
+            .contains("no node can currently run it")
     );
 }
 
@@ -502,7 +502,7 @@ fn a_deployment_is_cancelled_when_its_submitter_is_disabled_or_removed() {
         cluster.world.steps(10);
         assert_eq!(
             cluster.finish_with(|_| ()).reason(),
-            "cancelled because the user alice was removed or disabled"
+            "cancelled because user alice was removed or disabled"
         );
         assert_eq!((cluster.image("db"), cluster.image("migrate")), ("db:1", ""));
         assert_eq!(cluster.releases(), [(1, "cancelled")]);

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 const DATA: &str = "/shop/data";
 
-/// A service of the application `shop`, as `gantry up` sends it. A source with a slash is a host path.
+/// Builds a service of the application `shop` as `gantry up` would. A source with a slash is a host path.
 fn service(key: &str, sources: &[&str]) -> ServiceSpec {
     let mut spec = replicated(key, 1);
     let labels = [(LABEL_STACK, "shop"), (LABEL_SERVICE, key), (LABEL_DIR, "/shop")];

@@ -1,6 +1,6 @@
-//! Timetables compared with the real `systemd-analyze calendar`, from Debian's package `systemd`.
+//! Compares timetables against `systemd-analyze calendar` from Debian's `systemd` package.
 //!
-//! Hours that a change of the clocks skips or repeats are avoided: there Gantry follows Debian's cron, and systemd does not.
+//! The tests avoid hours skipped or repeated by DST, where Gantry follows Debian's cron and systemd does not.
 
 use gantry_planner::schedule::Timetable;
 use jiff::Timestamp;
@@ -25,7 +25,7 @@ fn systemd<'a>(base: Timestamp, expressions: impl IntoIterator<Item = &'a str>) 
         .expect("systemd-analyze, from Debian's package systemd")
 }
 
-/// Each pair has a text for Gantry and one for systemd.
+/// Asserts that each pair of Gantry and systemd expressions yields the same times.
 fn assert_same_times(pairs: &[(&str, &str)]) {
     for base in BASES.map(|base| base.parse().unwrap()) {
         let output = systemd(base, pairs.iter().map(|pair| pair.1));
@@ -35,7 +35,7 @@ fn assert_same_times(pairs: &[(&str, &str)]) {
         assert_eq!(answers.len(), pairs.len());
         for ((text, _), answer) in pairs.iter().zip(answers) {
             let lines = answer.lines().filter(|line| line.contains("Next elapse") || line.contains("Iter"));
-            // systemd knows no year after 2199.
+            // systemd does not support years after 2199.
             let times = Timetable::parse(text, &TimeZone::UTC, base).unwrap().upcoming(base, COUNT);
             let known = times.iter().filter(|time| TimeZone::UTC.to_datetime(time.at).year() < 2200);
             let ours: Vec<_> = known.map(|time| time.at.strftime("%a %F %T").to_string()).collect();
@@ -46,7 +46,7 @@ fn assert_same_times(pairs: &[(&str, &str)]) {
     }
 }
 
-/// Compares each way to choose one of the `|`-separated pieces from every part.
+/// Compares every combination of the `|`-separated alternatives in `parts`.
 fn assert_all_combinations(parts: &[&str]) {
     let texts = parts.iter().fold(vec![String::new()], |fronts, part| {
         let pieces = part.split('|');
@@ -75,7 +75,7 @@ fn names_steps_and_single_dates_agree() {
     ]);
 }
 
-/// systemd loses times of the open form: findings/systemd-calendar-steps-skip-midnight.sh.
+/// systemd drops occurrences of open-ended steps; see findings/systemd-calendar-steps-skip-midnight.sh.
 #[test]
 fn open_steps_agree_with_ranges_up_to_the_end() {
     assert_same_times(&[("*:3/25", "*:3..59/25"), ("0/5:0", "0..23/5:0"), ("*-*-1/7", "*-*-1..31/7")]);

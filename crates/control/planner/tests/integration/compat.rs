@@ -1,10 +1,9 @@
-//! Objects from managers of the previous release can be read, and are written again byte for byte.
+//! Checks that objects from the previous release round-trip byte for byte.
 //!
-//! During a rolling upgrade, managers and nodes of two releases exchange these objects. Each manager also
-//! applies the same log. If two managers made different objects from it, they would from then on refuse
-//! different changes. The folder `tests/release` contains the result of one scenario with managers of version
-//! 0.1, with services in every mode and update, and tasks and nodes in every state: their log, the final
-//! state, and the assignments of the nodes.
+//! During a rolling upgrade, nodes of both releases exchange these objects and managers apply the same log.
+//! If managers derived different objects from it, they would start rejecting different changes. The
+//! `tests/release` directory holds the log, final state and node assignments of a scenario run on version
+//! 0.1. It covers every service mode and update state, and every task and node state.
 
 use gantry_planner::{Assignment, Change, State};
 use jiff::Timestamp;
@@ -14,7 +13,7 @@ const LOG: &str = include_str!("../release/log.jsonl");
 const STATE: &str = include_str!("../release/state.json");
 const ASSIGNMENTS: &str = include_str!("../release/assignments.jsonl");
 
-/// An entry of the log.
+/// A Raft log entry.
 #[derive(Serialize, Deserialize)]
 struct Entry {
     at: Timestamp,

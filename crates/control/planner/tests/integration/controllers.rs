@@ -1,6 +1,5 @@
-//! The decisions of the leader's controllers run together with placement in one seeded world, while nodes fail and
-//! the leader changes. Each module generates the observations of one controller, carries out its effects, and checks
-//! its invariants.
+//! Seeded simulation of the leader's controllers and the scheduler under node failures and leader changes.
+//! Each module generates one controller's observations, applies its effects and checks its invariants.
 
 mod acme;
 mod autoscaler;
@@ -22,17 +21,17 @@ const MIN_SEEDS: u64 = 6;
 
 /// A controller with its environment.
 trait Scenario {
-    /// The events that must occur in some seed, because the invariants prove nothing without them.
+    /// Returns the events that some seed must trigger for the invariants to be meaningful.
     fn expected_events(&self) -> &'static [&'static str];
 
-    /// Drops everything that only the previous leader knew.
+    /// Discards the previous leader's in-memory state.
     fn start_term(&mut self, _: &Cluster) {}
 
     /// Simulates one second.
     fn step(&mut self, cluster: &mut Cluster);
 }
 
-/// What the scenarios share.
+/// State shared by all scenarios.
 struct Cluster {
     world: World,
     rng: Rng,
@@ -73,7 +72,8 @@ impl Cluster {
         self.events.extend(has_occurred.then_some(event));
     }
 
-    /// The leader is never cut off or demoted, so there is always a candidate.
+    /// Elects a leader. A candidate always exists, because the current leader is never partitioned or
+    /// demoted.
     fn elect(&mut self) {
         let candidates: Vec<usize> =
             (1..=NODES).filter(|number| self.is_manager(*number) && self.is_connected(*number)).collect();

@@ -1,4 +1,4 @@
-//! When a silent node is declared dead, and what follows.
+//! Tests for declaring an unresponsive node dead.
 
 use crate::world::{World, node, replicated};
 use gantry_model::id::NodeId;
@@ -6,7 +6,8 @@ use gantry_model::node::NodeState;
 use gantry_planner::failure_detector::{Evidence, dead_nodes};
 use std::collections::BTreeSet;
 
-/// Node 1 is the leader. Each pair is a witness, and a node from which it hears nothing.
+/// Builds evidence with node 1 as leader. Each `silent` pair is a reporting node and a peer that it cannot
+/// reach.
 fn evidence(heard: &[usize], silent: &[(usize, usize)]) -> Evidence {
     let mut evidence = Evidence { leader: node(1), ..Evidence::default() };
     evidence.heard = heard.iter().map(|number| node(*number)).collect();
@@ -28,7 +29,7 @@ fn a_node_that_nobody_hears_is_dead() {
 
 #[test]
 fn a_killed_daemon_is_not_a_dead_node() {
-    // Its heartbeats are missing, but its kernel answers, so no node reports it as silent.
+    // The node misses heartbeats but its kernel responds, so no peer reports it as unreachable.
     assert_eq!(dead(3, &[1, 2], &[]), []);
 }
 

@@ -1,4 +1,4 @@
-//! Tasks that get sockets or state from their predecessors: where they run, and what nodes learn about their addresses.
+//! Tests for the placement and addressing of tasks that inherit sockets or state.
 
 use crate::world::{World, global, node, replicated, set_image};
 use gantry_model::id::ServiceId;
@@ -19,7 +19,7 @@ fn labelled(mut spec: ServiceSpec, labels: &[(&str, &str)]) -> ServiceSpec {
     spec
 }
 
-/// A service in the network `net`, with a port of the mesh.
+/// Starts a service on the network `net` with an ingress port.
 fn running(world: &mut World, mut spec: ServiceSpec, count: usize) -> ServiceId {
     world.create_network("net", Default::default());
     spec.task_template.networks =
@@ -112,7 +112,11 @@ fn a_successor_waits_for_room_on_its_node_and_says_so() {
     world.update(&web, |spec| set_image(spec, "app:2"));
     world.steps(20);
     assert_eq!(world.running(&web).iter().map(|task| &task.id).collect::<Vec<_>>(), [&old[0].id]);
-    assert!(world.table().contains("(insufficient resources on 1 node): it takes over"), "{}", world.table());
+    assert!(
+        world.table().contains("(insufficient resources on 1 node): handover requires node"),
+        "{}",
+        world.table()
+    );
 }
 
 #[test]
@@ -138,7 +142,9 @@ fn what_has_no_successor_beside_it_is_refused() {
         let spec = labelled(replicated("web", 1), labels);
         validate::service_spec(&world.state, spec, None).expect_err("a refusal").to_string()
     };
-    assert!(refusal(&world, &[STATE, ("gantry.singleton", "true")]).contains("never runs beside"));
-    assert!(refusal(&world, &[SOCKETS, ("gantry.function", "cgi")]).contains("nothing to hand over"));
-    assert!(refusal(&world, &[SOCKETS, ("gantry.job.schedule", "@daily")]).contains("no successors"));
+    assert!(refusal(&world, &[STATE, ("gantry.singleton", "true")]).contains("never overlaps with"));
+    assert!(refusal(&world, &[SOCKETS, ("gantry.function", "cgi")]).contains("not supported for functions"));
+    assert!(
+        refusal(&world, &[SOCKETS, ("gantry.job.schedule", "@daily")]).contains("not supported for jobs")
+    );
 }

@@ -1,7 +1,7 @@
-//! Jobs in a storm: the leader dies every 20 s, plans are lost or come twice, nodes are cut off, and the managers' clocks are an
-//! hour apart. Every due run must happen, and no singleton may run twice at a time.
+//! Chaos test for jobs: the leader dies every 20 s, plans are lost or duplicated, nodes are partitioned, and
+//! manager clocks are an hour apart. Every scheduled run must happen, and singletons must never overlap.
 //!
-//! The containers here go on while their node is cut off, as real ones do.
+//! Like real containers, the simulated ones keep running while their node is partitioned.
 
 use crate::runs::spec;
 use crate::simulation::{Rng, seeds};
@@ -15,19 +15,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const NODES: usize = 5;
-/// How far the clocks of the three managers are off, in milliseconds.
+/// Clock skews of the three managers, in milliseconds.
 const SKEWS: [i64; 3] = [0, 3_600_000, -3_600_000];
-/// In seconds, as all times here.
+/// Lease duration in seconds, the unit of all other times in this module.
 const LEASE: i64 = 15;
-/// A node is down long before its lease has run out, so only the lease protects singletons.
+/// Time until a node is marked down. Far shorter than the lease, so that only the lease protects singletons.
 const DOWN_AFTER: i64 = 3;
 
 #[derive(Default)]
 struct Machine {
     cut_until: i64,
-    /// When it last spoke to a leader.
+    /// Time of the last contact with a leader.
     heard: i64,
-    /// Each with its state, and when it will end.
+    /// Containers with their state and exit time.
     containers: BTreeMap<TaskId, (Arc<Task>, TaskState, i64)>,
 }
 
@@ -37,19 +37,19 @@ struct JobChaos {
     start: Timestamp,
     second: i64,
     leader: usize,
-    /// When the present leader's term begins.
+    /// Start of the current leader's term.
     term: i64,
-    /// A plan of an earlier leader that is still on its way.
+    /// An earlier leader's plan that is still in flight.
     stray: Vec<Change>,
     machines: BTreeMap<NodeId, Machine>,
-    /// Job, time, shard and attempt of each container that has started, and the first three of those that have succeeded.
+    /// Job, scheduled time, shard and attempt of each started container. `done` lists the successful shards.
     started: BTreeSet<(String, Timestamp, usize, usize)>,
     done: BTreeSet<(String, Timestamp, usize)>,
 }
 
 impl JobChaos {
     fn propose(&mut self, changes: &[Change]) {
-        // A refusal is an answer like any other.
+        // Rejections are expected.
         drop(self.world.state.apply(self.world.state.index() + 1, self.world.now, changes));
     }
 
@@ -60,7 +60,7 @@ impl JobChaos {
 
     fn inject_fault(&mut self) {
         if self.second % 20 == 0 {
-            // Its last plan may be committed now, later, both, or never.
+            // The old leader's last plan may be committed now, later, twice or never.
             let last = self.plan();
             if self.dice.roll(2) == 0 {
                 self.propose(&last);
@@ -103,7 +103,7 @@ impl JobChaos {
         }
     }
 
-    /// What a node does by itself.
+    /// Simulates a node's local activity.
     fn work(&mut self, id: &NodeId) {
         let machine = self.machines.get_mut(id).expect("the node");
         for (task, state, end) in
@@ -118,7 +118,7 @@ impl JobChaos {
         }
     }
 
-    /// What the leader does about a node.
+    /// Simulates the leader's handling of one node.
     fn dispatch(&mut self, number: usize) {
         let id = node(number);
         let machine = self.machines.entry(id.clone()).or_default();
@@ -135,7 +135,7 @@ impl JobChaos {
         }
     }
 
-    /// A node follows its assignment, and reports.
+    /// Applies a node's assignment and reports its task states.
     fn exchange(&mut self, id: &NodeId) {
         let machine = self.machines.get_mut(id).expect("the node");
         machine.heard = self.second;

@@ -1,4 +1,4 @@
-//! Jobs: services whose tasks run to an end.
+//! Tests for the replicated and global job modes.
 
 use crate::world::{World, replicated, set_image};
 use gantry_model::service::{RestartCondition, ServiceMode, ServiceSpec, TaskRestartPolicy};

@@ -82,7 +82,7 @@ fn a_job_whose_labels_do_not_parse_is_reported_and_keeps_its_runs() {
 
     store_label(&mut world, &id, "gantry.job.retries", "many");
     world.steps(3);
-    let error = r#"label gantry.job.retries: "many" is no number from 0 to 100"#;
+    let error = r#"label gantry.job.retries: "many" is not a number from 0 to 100"#;
     assert_eq!(errors(&world.state), [format!("report: {error}")]);
     assert_eq!(errors(&reloaded(&world.state)), errors(&world.state));
     assert!(find::job(&world.state, "report").unwrap_err().to_string().contains(error));

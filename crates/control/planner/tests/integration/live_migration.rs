@@ -1,4 +1,4 @@
-//! Moves of running tasks: who has the addresses when, and what becomes of a move that nobody finishes.
+//! Tests for address ownership during live migration, and for abandoned migrations.
 
 use crate::world::{World, node, replicated};
 use gantry_model::id::{ServiceId, TaskId};
@@ -8,7 +8,7 @@ use gantry_planner::{assignment, live_migration};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Two nodes with a task of `web`, and of a service that keeps their network there.
+/// Creates two nodes, one task of `web`, and a service that keeps the network present on both nodes.
 fn start() -> (World, ServiceId) {
     let mut world = World::new(2);
     world.create_network("net", Default::default());
@@ -21,7 +21,7 @@ fn start() -> (World, ServiceId) {
     (world, web)
 }
 
-/// Begins to move the task to the other node, and waits until the new one is prepared.
+/// Starts migrating the task to the other node and waits until the target task is ready.
 fn begin(world: &mut World, web: &ServiceId, id: &str) -> (Arc<Task>, TaskId) {
     let (old, new) = (world.running(web).remove(0), TaskId::parse(id).expect("an id"));
     let to = node(if old.node_id == node(1) { 2 } else { 1 });
@@ -34,7 +34,7 @@ fn begin(world: &mut World, web: &ServiceId, id: &str) -> (Arc<Task>, TaskId) {
     (old, new)
 }
 
-/// The node behind the one backend of `web`.
+/// Returns the address of the node that hosts the only backend of `web`.
 fn place(world: &World) -> IpAddr {
     let overlay = assignment(&world.state, &node(1)).overlay.expect("an overlay");
     let net = overlay.networks.iter().find(|network| network.name == "net").expect("the network");

@@ -1,4 +1,4 @@
-//! Maintenance windows: nodes are paused, drained and given back by the clock.
+//! Tests for pausing, draining and reactivating nodes in maintenance windows.
 
 use crate::world::{World, global, node, replicated};
 use gantry_model::node::Availability::{self, Active, Drain, Pause};
@@ -8,7 +8,7 @@ use gantry_resources::ResourceKey;
 pub const KIND: &str = "maintenance-window";
 
 impl World {
-    /// Goes to a time, and returns the availability of the first node.
+    /// Sets the time and returns the first node's availability.
     fn at(&mut self, time: &str) -> Availability {
         self.now = time.parse().expect("a time");
         self.settle();
@@ -31,7 +31,7 @@ fn a_node_is_paused_drained_in_time_and_comes_back() {
     assert_eq!(world.at("2026-01-01T00:50:00Z"), Drain);
     world.steps(8);
     assert_eq!((world.spread(&web), world.spread(&agent)), (vec![0, 2], vec![0, 1]));
-    // Another manager leads by then.
+    // Simulate a leader change.
     world.planner = Planner::default();
     assert_eq!((world.at("2026-01-01T01:59:59Z"), world.at("2026-01-01T02:00:00Z")), (Drain, Active));
     world.steps(5);
@@ -64,7 +64,7 @@ fn the_strictest_window_counts_and_follows_labels_and_removal() {
     let now = "2026-01-01T00:00:00Z";
     assert_eq!(world.at(now), Pause);
     world.change_node(1, |node| drop(node.spec.labels.insert("rack".into(), "7".into())));
-    // The store refuses this plan.
+    // Discard this plan, as if the store had rejected it.
     assert_ne!(world.planner.plan(&world.state, world.now, &mut world.ids).changes, []);
     assert_eq!(world.at(now), Drain);
     for (name, then) in [("rack", Pause), ("soon", Active)] {
@@ -77,15 +77,15 @@ fn the_strictest_window_counts_and_follows_labels_and_removal() {
 fn a_window_that_cannot_be_meant_is_refused() {
     let mut world = World::new(1);
     for (text, reason) in [
-        ("nodes=", "nodes: expected their names, or a constraint"),
+        ("nodes=", "nodes: expected node names or a constraint"),
         ("nodes=host2", "node host2 not found"),
-        ("schedule=2025-01-01", "schedule: all its times are past"),
-        ("schedule=*/15 * * * *|duration=1m", "schedule: its times follow each other"),
+        ("schedule=2025-01-01", "schedule: all occurrences are in the past"),
+        ("schedule=*/15 * * * *|duration=1m", "schedule: occurrences must be further apart"),
         ("schedule=sometimes", "schedule: "),
-        ("zone=Mars", "zone: \"Mars\" is no time zone"),
+        ("zone=Mars", "zone: unknown time zone \"Mars\""),
         ("duration=0", "duration: expected a duration"),
         ("constraint=rack", "constraint: "),
-        ("colour=red", "colour: there is no such setting"),
+        ("colour=red", "colour: unknown setting"),
     ] {
         let wanted = format!("nodes=host1|schedule=@daily|duration=1h|{text}");
         let refusal = world.put(KIND, "w", &wanted).expect_err(text);

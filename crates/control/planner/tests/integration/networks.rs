@@ -1,4 +1,4 @@
-//! The numbers that the allocator assigns, and what nodes learn about networks.
+//! Tests for network allocation and the network state in node assignments.
 
 use crate::world::{World, node, replicated};
 use gantry_model::id::{NetworkId, ReportedContainerId, ServiceId};
@@ -88,7 +88,7 @@ fn subnets_are_looked_for_where_no_node_is() {
         NetworkSpec { name: "c".into(), ..subnet("10.0.2.0/23") },
     );
     let sentence = refused.expect_err("a node is in it").to_string();
-    assert!(sentence.contains("10.0.2.0/23 holds the address 10.0.3.7 of node"), "{sentence}");
+    assert!(sentence.contains("10.0.2.0/23 contains address 10.0.3.7 of node"), "{sentence}");
 }
 
 #[test]
@@ -108,8 +108,7 @@ fn tasks_are_found_by_the_host_name_and_the_short_id_of_their_containers() {
     world.apply(&[Change::Status { task: task.id.clone(), status }]);
     let names = overlay(&world, 1).networks[0].endpoints[0].names.clone();
     assert_eq!(names, [format!("web.1.{}", task.id), "0123456789ab".to_owned(), "front-1".to_owned()]);
-    // The tasks of a stack's service often have the service's own name as their host name. That name then
-    // means the service.
+    // Stack tasks often use the service name as their hostname. The name must still resolve to the service.
     let mut spec = joined("front", 1, net.as_str());
     spec.task_template.networks[0].aliases = vec!["front-1".into()];
     world.create(spec);
@@ -276,7 +275,7 @@ fn published_ports_are_numbered_and_tell_where_the_tasks_are() {
         "in the ingress network"
     );
 
-    // The mesh reaches tasks with their own network there.
+    // The mesh reaches a task through the task's own network if it has one.
     world.create_network("front", NetworkSpec::default());
     let mut spec = joined("front-web", 1, "front");
     publish(&mut spec, &[(9090, 80)]);
@@ -351,7 +350,7 @@ fn an_address_that_was_freed_is_not_given_again_soon() {
         }
         world.remove(&service);
         world.steps(3);
-        // What is written again keeps its address, and gives none back to the others.
+        // Rewriting an object must keep its address and must not cause freed addresses to be reused.
         world.update(&keep, |spec| drop(spec.labels.insert("round".into(), round.to_string())));
         let network = world.state.network(&net).expect("the network").as_ref().clone();
         world.apply(&[Change::replace(Object::Network(Box::new(network)))]);
@@ -461,7 +460,7 @@ fn a_network_that_each_node_makes_itself_needs_no_addresses_of_the_cluster() {
     let mut published = wanted.clone();
     publish(&mut published, &[(8080, 80)]);
     let told = validate::service_warnings(&world.state, &published);
-    assert!(told.len() == 1 && told[0].contains("network lan reply by the LAN"), "{told:?}");
+    assert!(told.len() == 1 && told[0].contains("network lan reply directly over the LAN"), "{told:?}");
     let street = world.create(wanted);
     world.until("both run", |world| world.running(&street).len() == 2);
     assert!(world.service(&street).endpoint.virtual_ips.is_empty());

@@ -1,4 +1,4 @@
-//! Offers: what the schedulers of others are told, and what becomes of their tasks.
+//! Tests for resource offers and tasks launched by external schedulers.
 
 use crate::teams::{CPU, owned};
 use crate::world::{World, node, replicated, set_image};
@@ -19,7 +19,7 @@ pub fn task(name: &str, image: &str, cpus: i64) -> ServiceSpec {
     spec
 }
 
-/// Launches tasks of the scheduler that has its owner's name.
+/// Launches tasks through a scheduler named after `owner`.
 pub fn launch(
     world: &mut World,
     owner: &str,
@@ -43,7 +43,7 @@ fn events(session: &mut Session, world: &World) -> Vec<Event> {
     session.advance(&Arc::new(world.state.clone()), world.now)
 }
 
-/// The next events in a few words.
+/// Returns short summaries of the session's next events.
 fn told(session: &mut Session, world: &World) -> Vec<String> {
     let words = |event| match event {
         Event::Offer(Offer { id, hostname, nano_cpus, .. }) => {
@@ -70,7 +70,11 @@ fn offers_follow_the_room_and_are_rescinded_declined_or_expire() {
     world.steps(5);
     assert_eq!(
         told(&mut session, &world),
-        ["o-1: its room is taken", "o-2: its node takes no tasks", "o-3: 1 on host1"]
+        [
+            "o-1: the capacity is no longer available",
+            "o-2: the node is not accepting tasks",
+            "o-3: 1 on host1"
+        ]
     );
     assert_eq!(session.node_of("o-1"), None);
 
@@ -109,7 +113,7 @@ fn offers_stay_within_the_quota_and_begin_with_reserved_room() {
         ("host2", 2 * CPU, false)
     );
     world.quota("a", "cpu=2");
-    assert_eq!(told(&mut session, &world), ["o-1: the quota is used"]);
+    assert_eq!(told(&mut session, &world), ["o-1: the quota is exhausted"]);
     assert!(
         launch(&mut world, "a", Some(1), vec![task("t", "app", 1)])
             .unwrap_err()
@@ -130,25 +134,25 @@ fn the_leader_takes_all_tasks_or_none_and_no_room_twice() {
             "b",
             1,
             vec![task("t", "app", 1), task("u", "app", 1)],
-            "the free cpu of host1 is 1, and the tasks ask for 2",
+            "insufficient cpu on host1: 1 free, 2 requested",
         ),
         (
             "a",
             2,
             vec![task("t", "app", 3)],
-            "the quota of a for cpu is 5: the tasks ask for 3, and others hold 3",
+            "quota of a exceeded: cpu limit is 5, with 3 requested and 3 in use",
         ),
         ("a", 2, vec![task("t", "app", 1), task("first", "app", 1)], "service a_first already exists"),
         ("a", 2, vec![task("t", "app", 1), task("t", "app", 1)], "service a_t already exists"),
-        ("a", 2, vec![task("t", "app", 0)], "it must reserve"),
+        ("a", 2, vec![task("t", "app", 0)], "reservation is required"),
         ("a", 2, vec![scheduled], "label gantry.owner"),
-        ("a", 2, vec![], "from 1 to 100 tasks"),
-        ("a_b", 2, vec![task("t", "app", 1)], "invalid name"),
+        ("a", 2, vec![], "between 1 and 100 tasks"),
+        ("a_b", 2, vec![task("t", "app", 1)], "invalid scheduler name"),
     ] {
         let refusal = launch(&mut world, owner, Some(number), tasks).expect_err(reason);
         assert!(refusal.contains(reason), "{refusal}");
     }
-    // A service gets the room before the plan reaches the task.
+    // A service takes the capacity before the task is scheduled.
     world.create(owned(replicated("web", 2), "", 3, 0));
     world.steps(25);
     assert_eq!(states(&world, "a"), [Progress::Lost]);

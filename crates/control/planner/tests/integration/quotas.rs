@@ -1,4 +1,4 @@
-//! Quotas: what they refuse, what they let wait, and the ways around them.
+//! Tests for quota admission, enforcement in the scheduler, and bypass attempts.
 
 use crate::teams::{CPU, owned};
 use crate::world::{World, global, replicated, set_image};
@@ -20,7 +20,7 @@ fn refusal(world: &World, spec: ServiceSpec) -> String {
         .unwrap_or_default()
 }
 
-/// A cluster in which the service `web` fills the quota of `a` with four tasks.
+/// Creates a cluster in which four tasks of `web` exhaust the quota of `a`.
 fn full(order: UpdateOrder) -> (World, ServiceId) {
     let mut world = World::new(3);
     world.quota("a", "cpu=4");
@@ -52,20 +52,23 @@ fn a_refusal_says_which_quota_and_how_much() {
         (owned(replicated("web", 4), "a", 1, 1), ""),
         (
             owned(replicated("web", 5), "a", 1, 1),
-            "cpu is 4: its other services take 0, and web asks for 5 (5 × 1)",
+            "exceeded: cpu limit is 4, other services use 0, and web requests 5 (5 × 1)",
         ),
         (
             owned(replicated("x", 1), "a", 1, 7),
-            "memory is 8GiB: its other services take 2GiB, and x asks for 7GiB (1 × 7GiB)",
+            "exceeded: memory limit is 8GiB, other services use 2GiB, and x requests 7GiB (1 × 7GiB)",
         ),
-        (owned(global("x"), "a", 1, 1), "cpu is 4: its other services take 2, and x asks for 3 (3 × 1)"),
-        (owned(replicated("x", 0), "a", 5, 1), "cpu is 4: a single task of x asks for 5"),
+        (
+            owned(global("x"), "a", 1, 1),
+            "exceeded: cpu limit is 4, other services use 2, and x requests 3 (3 × 1)",
+        ),
+        (owned(replicated("x", 0), "a", 5, 1), "exceeded: cpu limit is 4, but a single task of x requests 5"),
         (
             owned(replicated("x", 1), "a", 1, 0),
-            "memory is 8GiB, but service x has no limit: give it --limit-memory",
+            "limits memory to 8GiB, but service x has no limit; set --limit-memory",
         ),
     ] {
-        assert_eq!(refusal(&world, spec).trim_start_matches("the quota of a for "), reason);
+        assert_eq!(refusal(&world, spec).trim_start_matches("quota of a "), reason);
     }
     let mut huge = owned(replicated("x", 10_000_000), "a", 1, 1);
     huge.task_template.resources.reservations.as_mut().unwrap().nano_cpus = i64::MAX;
@@ -74,7 +77,7 @@ fn a_refusal_says_which_quota_and_how_much() {
     let third = owned(replicated("third", 0), "a", 1, 1);
     assert_eq!(
         refusal(&world, third.clone()),
-        "the quota of a for services is 2: it has 2, and third would be one more"
+        "quota of a exceeded: services limit is 2, with 2 in use; cannot add third"
     );
     world.remove(&second);
     assert_eq!(refusal(&world, third), "");
@@ -94,7 +97,7 @@ fn storage_is_the_sizes_of_volumes_and_of_the_writable_layer() {
     };
     assert!(refusal(&world, with(1, json!({}))).ends_with("volume-opt=size=SIZE for the volume at /v"));
     assert_eq!(refusal(&world, with(1, json!({"type": "nfs"}))), "");
-    assert!(refusal(&world, with(3, json!({"size": "4g"}))).ends_with("asks for 15GiB (3 × 5GiB)"));
+    assert!(refusal(&world, with(3, json!({"size": "4g"}))).ends_with("requests 15GiB (3 × 5GiB)"));
     world.create(with(2, json!({"size": "4g"})));
     world.settle();
     assert_eq!(team::quota_status(&world.state, "a").unwrap().used.storage_bytes, 10 << 30);
@@ -105,10 +108,10 @@ fn a_service_changes_its_owner_only_into_a_quota_with_room() {
     let (mut world, id) = full(UpdateOrder::StopFirst);
     let to = |owner| owned(replicated("web", 4), owner, 1, 0);
     for owner in ["", "b"] {
-        assert!(refusal(&world, to(owner)).contains("counts in the quota of a"));
+        assert!(refusal(&world, to(owner)).contains("counts toward the quota of a"));
     }
     world.quota("b", "cpu=3");
-    assert!(refusal(&world, to("b")).starts_with("the quota of b for cpu is 3"));
+    assert!(refusal(&world, to("b")).starts_with("quota of b exceeded: cpu limit is 3"));
     world.quota("b", "cpu=4");
     world.update(&id, |spec| drop(spec.labels.insert(OWNER_LABEL.into(), "b".into())));
     world.steps(15);
@@ -117,7 +120,7 @@ fn a_service_changes_its_owner_only_into_a_quota_with_room() {
     world.create(owned(replicated("other", 1), "a", 1, 0));
     let service = world.service(&id);
     let back = validate::returned_spec(&world.state, service.previous_spec.as_ref().unwrap(), &service);
-    assert!(back.unwrap_err().to_string().starts_with("the quota of a for cpu is 4"));
+    assert!(back.unwrap_err().to_string().starts_with("quota of a exceeded: cpu limit is 4"));
     let mut forged = replicated("forged", 1);
     forged.task_template.owner = "a".into();
     assert_eq!(validate::service_spec(&world.state, forged, None).unwrap().task_template.owner, "");
@@ -138,10 +141,7 @@ fn what_the_autoscaler_new_nodes_and_jobs_add_waits_for_the_quota() {
     world.steps(5);
     assert_eq!((world.used("a"), world.running(&web).len()), (4, 2));
     for id in [&agent, &web, &batch] {
-        assert_eq!(
-            world.reasons(id),
-            ["the quota of a for cpu is 4: the task asks for 1, and others held 4"]
-        );
+        assert_eq!(world.reasons(id), ["quota of a exceeded: cpu limit is 4, with 1 requested and 4 in use"]);
     }
     world.remove(&web);
     world.settle();

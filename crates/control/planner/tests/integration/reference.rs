@@ -119,7 +119,7 @@ fn cluster(machines: &[Machine]) -> World {
     world
 }
 
-/// Where the tasks are, without any index: they are counted again for each question.
+/// A reference scheduler that recounts all tasks for every decision.
 struct NaiveScheduler {
     nodes: Vec<Arc<Node>>,
     tasks: Vec<Task>,
@@ -169,8 +169,8 @@ impl NaiveScheduler {
                 || self.of_service(&node.id, &task.service_id) < placement.max_replicas)
     }
 
-    /// The best node. Those of the reserve are left out if there are others. Nodes are compared by the service's tasks in each branch of the labels, then by the
-    /// service's tasks on the node, then by all its tasks.
+    /// Returns the best node, using reserve nodes only as a last resort. Compares the service's task count
+    /// per spread branch, then per node, then the node's total task count.
     fn best(&self, task: &Task) -> Option<NodeId> {
         let mut fit: Vec<&Arc<Node>> = self.nodes.iter().filter(|node| self.passes(task, node)).collect();
         let is_reserve =
@@ -203,7 +203,7 @@ impl NaiveScheduler {
         fit.into_iter().min_by_key(rank).map(|node| node.id.clone())
     }
 
-    /// Where each waiting task goes, in the order in which the scheduler takes them.
+    /// Assigns each pending task to a node, in the real scheduler's order.
     fn place_all(&mut self, mut waiting: Vec<Task>) -> BTreeMap<TaskId, NodeId> {
         waiting.sort_by(|a, b| {
             (&a.service_id, a.spec_version, a.slot, &a.created_at, &a.id).cmp(&(
@@ -235,7 +235,8 @@ fn compare(world: &mut World) {
         if plan.changes.is_empty() {
             return;
         }
-        // A plan may create and place a task at once. For the naive scheduler, such a task exists and waits.
+        // A plan can create and schedule a task in one change. Present such tasks to the reference scheduler
+        // as pending.
         let mut before = world.state.clone();
         let created = |change: &Change| match change {
             Change::Put { object: Object::Task(task), .. } => Some(task.as_ref().clone()),
@@ -318,7 +319,7 @@ proptest! {
         world.update(&services[0], |spec| spec.mode = ServiceMode::Replicated { replicas: scaled });
         compare(&mut world);
         report(&mut world, TaskState::Running);
-        // A node is lost. After its grace period, its tasks go elsewhere.
+        // Fail a node. Its tasks are rescheduled after the grace period.
         world.change_node(lost % machines.len() + 1, |node| node.status.state = NodeState::Down);
         world.now += jiff::SignedDuration::from_secs(60);
         compare(&mut world);
@@ -339,7 +340,7 @@ fn a_spread_counts_the_tasks_on_nodes_that_take_no_more() {
     spread(&mut spec);
     let web = world.create(spec);
     world.until("4 tasks", |world| world.running(&web).len() == 4);
-    // Zone a keeps two tasks. One of them is on a node that accepts no more.
+    // Zone a keeps two tasks, one of them on a paused node.
     world.change_node(1, |node| node.spec.availability = Availability::Pause);
     world.update(&web, |spec| spec.mode = ServiceMode::Replicated { replicas: 6 });
     world.until("6 tasks", |world| world.running(&web).len() == 6);

@@ -1,4 +1,4 @@
-//! Resources: what every kind gets from its registration, and their storage across an upgrade.
+//! Tests for behavior common to all resource kinds, and for their storage across an upgrade.
 
 use crate::world::{World, replicated};
 use gantry_model::qos_class;
@@ -21,7 +21,7 @@ impl World {
         }
     }
 
-    /// Makes this a cluster that the previous release has created.
+    /// Simulates a cluster created by the previous release.
     pub fn lower_feature_version(&mut self) {
         let mut record = self.state.cluster().expect("a cluster").as_ref().clone();
         record.cluster.feature_version = 0;

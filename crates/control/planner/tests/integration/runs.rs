@@ -1,4 +1,4 @@
-//! The runs of jobs: when they come, and what becomes of them.
+//! Tests for the scheduling and lifecycle of job runs.
 
 use crate::world::{World, node, replicated, set_image};
 use gantry_model::id::ServiceId;
@@ -8,7 +8,8 @@ use gantry_planner::{Change, Object, Planner, State, clock, edit, job, lease, va
 use jiff::SignedDuration;
 use std::sync::Arc;
 
-/// A job with settings such as `retries=2|shards=3`. The image `short` succeeds, `broken` fails, and others run for ever.
+/// Builds a job from settings such as `retries=2|shards=3`. The image `short` succeeds, `broken` fails, and
+/// others run forever.
 pub fn spec(name: &str, image: &str, settings: &str) -> ServiceSpec {
     let mut spec = replicated(name, 1);
     set_image(&mut spec, image);
@@ -44,7 +45,7 @@ impl World {
         self.settle();
     }
 
-    /// Time passes without a leader.
+    /// Advances the clock as if no leader were running.
     fn leap(&mut self, seconds: i64) {
         self.now += SignedDuration::from_secs(seconds);
         self.settle();
@@ -170,12 +171,12 @@ fn pauses_between_retries_double_and_a_time_limit_is_a_failure() {
     world.rest();
     let ends: Vec<i64> =
         world.last(&flaky).attempts().filter_map(|attempt| Some(attempt.ended_at?.as_second())).collect();
-    // A container of this world fails three seconds after it was made.
+    // A simulated container fails three seconds after creation.
     assert_eq!(ends.windows(2).map(|pair| pair[1] - pair[0] - 3).collect::<Vec<_>>(), [10, 20]);
     let run = world.last(&slow);
     assert_eq!(
         (run.state, run.attempts().count(), run.reason.as_str()),
-        (RunState::Failed, 2, "it took longer than 5s")
+        (RunState::Failed, 2, "timed out after 5s")
     );
 }
 
@@ -232,7 +233,7 @@ fn an_urgent_job_stops_as_few_others_as_it_must_and_they_come_back() {
     assert_eq!((stopped, world.running(&batch).len(), world.state.tasks_of_service(&web).count()), (2, 3, 1));
     assert_eq!(
         world.last(&giant).reason,
-        "it did not start within 20s: no suitable node (insufficient resources on 1 node)"
+        "did not start within 20s: no suitable node (insufficient resources on 1 node)"
     );
 }
 
@@ -374,8 +375,8 @@ fn impossible_jobs_are_refused_by_the_name_of_the_label() {
         ("schedule=0 0 30 2 *", "schedule", "never"),
         ("schedule=2020-01-01 12:00", "schedule", "past"),
         ("schedule=61 * * * *", "schedule", "minute"),
-        ("zone=Mars/Olympus", "zone", "no time zone"),
-        ("schedule=* * * * * *|timeout=1m", "timeout", "one every 1s"),
+        ("zone=Mars/Olympus", "zone", "unknown time zone"),
+        ("schedule=* * * * * *|timeout=1m", "timeout", "scheduled every 1s"),
         ("after=b", "after", "new after b after a after new"),
         ("after=new", "after", "new after new"),
         ("after=a:maybe", "after", "success, failure or always"),
@@ -385,7 +386,7 @@ fn impossible_jobs_are_refused_by_the_name_of_the_label() {
         ("overlap=allow|singleton=true", "overlap", "singleton"),
         ("timeout=99999d", "timeout", "ten years"),
         ("resident=tcp", "resident", "stdin"),
-        ("retry=1", "retry", "no such setting"),
+        ("retry=1", "retry", "unknown setting"),
     ] {
         let checked = validate::service_spec(&world.state, spec("new", "short", settings), None);
         let reason = checked
@@ -418,7 +419,7 @@ fn a_long_backlog_is_worked_off_and_a_pause_says_what_it_drops() {
     world.steps(20);
     assert!(!world.states(&id).contains("skipped"));
     world.ask(&id, JobAction::Pause);
-    assert!(world.last(&id).reason.contains("the later ones") && world.state.open_runs().count() == 1);
+    assert!(world.last(&id).reason.contains("later overdue runs") && world.state.open_runs().count() == 1);
 }
 
 #[test]

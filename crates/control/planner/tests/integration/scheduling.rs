@@ -1,4 +1,4 @@
-//! Where tasks go, and why some cannot be placed.
+//! Tests for task placement and pending reasons.
 
 use crate::world::{World, global, node, replicated};
 use gantry_model::id::ServiceId;
@@ -104,11 +104,11 @@ fn a_task_that_fits_nowhere_says_why_in_dockers_words() {
         ["no suitable node (max replicas per node limit exceed; 2 nodes not available for new tasks)"]
     );
 
-    // While nothing changes, nothing is written again.
+    // An unchanged pending status is not rewritten.
     let index = world.state.index();
     world.settle();
     assert_eq!(world.state.index(), index);
-    // As soon as there is room, the task is placed.
+    // The task is scheduled as soon as capacity frees up.
     world.remove(&far);
     world.until("the place is taken", |world| world.running(&more).len() == 1);
 }

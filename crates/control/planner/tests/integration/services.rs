@@ -1,4 +1,4 @@
-//! Replicated and global services: numbers, restarts, lost and drained nodes, histories.
+//! Tests for replicated and global services: scaling, restarts, lost and drained nodes, and task history.
 
 use crate::world::{World, global, node, replicated, set_image};
 use gantry_model::id::{NetworkId, ReportedContainerId, TaskId};
@@ -101,7 +101,8 @@ fn tasks_that_are_rejected_keep_the_delay_too() {
     });
     let web = world.create(spec);
     world.steps(45);
-    // The first task, the one that was prepared in the first delay, and one after each delay of 10 and 20 seconds.
+    // The first task, the one that was prepared in the first delay, and one after each delay of 10 and 20
+    // seconds.
     assert_eq!(world.state.tasks_of_service(&web).count(), 4, "{}", world.table());
 }
 
@@ -254,7 +255,7 @@ fn a_node_back_within_the_grace_keeps_its_tasks_and_a_lost_one_is_replaced() {
     assert!(!world.agents[&node(2)].containers.values().any(|state| *state == TaskState::Running));
 }
 
-/// A service with one task that only the second node can have.
+/// Creates a single-task service constrained to the second node.
 fn pinned(world: &mut World) -> gantry_model::id::ServiceId {
     let mut spec = replicated("db", 1);
     spec.task_template.placement.constraints = vec![format!("node.id=={}", node(2))];
@@ -263,7 +264,7 @@ fn pinned(world: &mut World) -> gantry_model::id::ServiceId {
     db
 }
 
-/// How many containers run on the second node.
+/// Counts the running containers on the second node.
 fn containers(world: &World) -> usize {
     let containers = world.agents[&node(2)].containers.values();
     containers.filter(|state| **state == TaskState::Running).count()
@@ -453,7 +454,7 @@ fn an_attachment_gets_its_address_on_its_node_and_goes_when_its_container_has_go
     );
 }
 
-/// Makes the service's newest container that does not run yet end with an error.
+/// Fails the service's newest container before it starts running.
 fn fail_the_replacement(world: &mut World, service: &gantry_model::id::ServiceId) {
     let state = &world.state;
     let starting = state

@@ -1,4 +1,4 @@
-//! Shares: who gets the room of a full cluster, who gives it back, and nodes that are reserved.
+//! Tests for fair sharing, reclaiming capacity, and dedicated nodes.
 
 use crate::teams::owned;
 use crate::world::{World, global, replicated};
@@ -11,7 +11,7 @@ fn counts<const N: usize>(world: &World, ids: [&ServiceId; N]) -> [usize; N] {
     ids.map(|id| world.running(id).len())
 }
 
-/// The example of the paper: 9 processors and 18 GB, for tasks of (1, 4) and of (3, 1).
+/// The example from the DRF paper: 9 CPUs and 18 GB, with tasks of (1, 4) and (3, 1).
 #[test]
 fn owners_get_equal_shares_of_their_dominant_resources() {
     let mut world = World::new(1);
@@ -52,7 +52,7 @@ fn a_job_gives_room_back_down_to_the_share_of_who_waits_and_no_further() {
     assert_eq!([world.runners(&a), world.runners(&b)], before);
     let run = world.state.runs_of(&a).remove(0);
     assert_eq!(run.attempts().count(), 7);
-    assert!(run.attempts().all(|attempt| attempt.reason.contains("another owner needed its room")));
+    assert!(run.attempts().all(|attempt| attempt.reason.contains("higher-priority job or another owner")));
 }
 
 #[test]
@@ -114,13 +114,14 @@ fn a_reserved_node_takes_the_tasks_of_its_owner_and_global_ones_of_nobody() {
     assert!(world.reasons(&other)[0].contains("1 node reserved for another owner"));
 }
 
-/// Prints what owners cost. For a large cluster: `GANTRY_NODES=10000 cargo xtask test many_owners -- --no-capture`.
+/// Prints the scheduling overhead of owners. For a large cluster, run `GANTRY_NODES=10000 cargo xtask test
+/// many_owners -- --no-capture`.
 #[test]
 fn many_owners_share_a_large_cluster_within_an_eighth() {
     let nodes: usize = std::env::var("GANTRY_NODES").ok().and_then(|count| count.parse().ok()).unwrap_or(100);
     for has_owners in [false, true] {
         let mut world = World::new(nodes);
-        // Twenty tasks fit on a node, and a tenth more is asked for.
+        // Twenty tasks fit on a node, and demand exceeds capacity by 10%.
         let ids: Vec<ServiceId> = (0..20)
             .map(|number| {
                 let owner = if has_owners { format!("o{number}") } else { String::new() };

@@ -1,6 +1,5 @@
-//! Many nodes that are killed, cut off, drained and brought back while services are created, changed and
-//! removed. The world checks its invariants after each second. At the end, when nothing disturbs it any more,
-//! the cluster must reach the state that was asked for.
+//! Randomized simulation in which nodes are killed, partitioned, drained and restored while services change.
+//! Invariants are checked every simulated second, and the cluster must converge once the disruptions stop.
 
 use crate::world::{World, global, node, replicated, set_image};
 use gantry_model::id::ServiceId;
@@ -140,7 +139,7 @@ fn run(seed: u64, nodes: usize, seconds: usize) {
     chaos.heal();
 }
 
-/// How many runs to make. For a longer search:
+/// Returns the number of seeds to run. For a longer search, run
 /// `GANTRY_SEEDS=1000 cargo xtask test small_clusters`.
 pub fn seeds() -> u64 {
     std::env::var("GANTRY_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(30)

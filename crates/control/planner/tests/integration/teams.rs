@@ -1,4 +1,5 @@
-//! What the tests of quotas, shares, windows and offers have in common, and all of these together in a seeded simulation.
+//! Shared helpers for the quota, fair share, maintenance window and offer tests, plus a seeded simulation
+//! that combines these features.
 
 use crate::offers::{launch, task};
 use crate::runs;
@@ -18,7 +19,7 @@ use std::collections::BTreeSet;
 
 pub const CPU: i64 = 1_000_000_000;
 
-/// Gives a service an owner, and its tasks so many processors and GiB as their reservation and their limit.
+/// Sets a service's owner, and uses `cpus` and `gibibytes` as both its reservation and its limit.
 pub fn owned(mut spec: ServiceSpec, owner: &str, cpus: i64, gibibytes: i64) -> ServiceSpec {
     let size =
         TaskResources { nano_cpus: cpus * CPU, memory_bytes: gibibytes << 30, ..TaskResources::default() };
@@ -28,7 +29,7 @@ pub fn owned(mut spec: ServiceSpec, owner: &str, cpus: i64, gibibytes: i64) -> S
     spec
 }
 
-/// Reads `cpu=2|weight=3`.
+/// Parses settings such as `cpu=2|weight=3`.
 pub fn settings_of(text: &str) -> Settings {
     text.split('|')
         .filter_map(|one| one.split_once('='))
@@ -62,24 +63,24 @@ impl World {
         self.set("quota", owner, text);
     }
 
-    /// The processors that count in an owner's quota.
+    /// Returns an owner's quota usage in CPUs.
     pub fn used(&self, owner: &str) -> i64 {
         team::quota_status(&self.state, owner).map_or(0, |standing| standing.used.nano_cpus / CPU)
     }
 
-    /// Creates a job whose shards take one processor each and never end, and starts it.
+    /// Creates and starts a job whose shards each use one CPU and never exit.
     pub fn batch(&mut self, name: &str, owner: &str, settings: &str) -> ServiceId {
         let id = self.create(owned(runs::spec(name, "endless", settings), owner, 1, 0));
         self.apply(&job::apply(&self.state, name, JobAction::Run, self.now).expect("a run").0);
         id
     }
 
-    /// The ids of the tasks of a service that run.
+    /// Returns the IDs of a service's running tasks.
     pub fn runners(&self, id: &ServiceId) -> Vec<TaskId> {
         self.running(id).iter().map(|task| task.id.clone()).collect()
     }
 
-    /// What the waiting tasks of a service say.
+    /// Returns the distinct status errors of a service's pending tasks.
     pub fn reasons(&self, id: &ServiceId) -> Vec<String> {
         let waiting = self.state.tasks_of_service(id).filter(|task| task.status.state == TaskState::Pending);
         waiting.map(|task| task.status.err.clone()).collect::<BTreeSet<_>>().into_iter().collect()
@@ -88,7 +89,7 @@ impl World {
 
 const OWNERS: [(&str, i64); 3] = [("a", 5), ("b", 8), ("c", 12)];
 
-/// One random act of an owner or of the operator.
+/// Performs one random owner or operator action.
 fn act(world: &mut World, dice: &mut Rng, round: usize) {
     let (owner, _) = OWNERS[dice.roll(3) as usize];
     let (number, name) = (1 + dice.roll(4) as usize, format!("x{round}"));
@@ -113,7 +114,7 @@ fn act(world: &mut World, dice: &mut Rng, round: usize) {
     }
 }
 
-/// The processors of an owner's tasks that are meant to run. A task and its replacement count once.
+/// Sums the CPUs of an owner's live tasks, counting a task and its replacement once.
 fn counted(world: &World, owner: &str) -> i64 {
     let holds = |state| (TaskState::Assigned..=TaskState::Running).contains(&state);
     let tasks =
@@ -143,7 +144,7 @@ fn no_owner_gets_beyond_its_quota_whatever_happens() {
                 assert!(counted(&world, owner) <= cpus, "seed {seed}, {owner}:\n{}", world.table());
             }
         }
-        // A manager that starts from a snapshot counts the same.
+        // A manager restored from a snapshot must compute the same usage.
         let read: State = serde_json::from_value(serde_json::json!(world.state)).expect("a snapshot");
         assert_eq!(team::quota_statuses(&read), team::quota_statuses(&world.state), "seed {seed}");
     }

@@ -1,12 +1,12 @@
-//! How fast tasks are placed. The figures that count come from `cargo xtask bench`, in release mode. This
-//! test only shows that the work grows with the number of tasks, not with its square.
+//! Checks that scheduling time grows linearly, not quadratically, with the number of tasks. For real
+//! measurements, use `cargo xtask bench`, which runs in release mode.
 
 use crate::world::{World, replicated};
 use gantry_model::task::TaskState;
 use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
 
-/// Unlike the wall clock, this does not depend on what other tests are running.
+/// Returns the thread's CPU time, which concurrent tests do not affect.
 fn cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
 }

@@ -1,4 +1,4 @@
-//! Rolling updates, failures in them, and roll-backs.
+//! Tests for rolling updates, update failures and rollbacks.
 
 use crate::world::{World, global, node, replicated, set_image};
 use gantry_model::id::ServiceId;
@@ -145,7 +145,7 @@ fn nothing_rolls_back_to_a_port_that_another_service_has_by_now() {
     let previous = service.previous_spec.clone().expect("a previous one");
     let refused = gantry_planner::validate::returned_spec(&world.state, &previous, &service);
     assert!(refused.is_err_and(|refusal| refusal.to_string().contains("8080")));
-    // A roll-back that was decided just before the other service was created does not work either.
+    // A rollback validated just before the other service was created must also be rejected.
     let back = edit::service_rolled_back(&service, service.version, world.now).expect("a roll-back");
     let change = [Change::replace(Object::Service(Box::new(back)))];
     let late = world.state.clone().apply(world.state.index() + 1, world.now, &change);
@@ -381,7 +381,7 @@ fn a_task_that_ends_after_it_was_watched_is_no_failure_of_the_update() {
     world.until("all run", |world| images(world, &web) == ["app:2"; 2]);
 }
 
-/// The ids of the tasks that run and are wanted.
+/// Returns the sorted IDs of the running tasks that are not being stopped.
 fn ids(world: &World, service: &ServiceId) -> Vec<gantry_model::id::TaskId> {
     let mut ids: Vec<_> = world.running(service).iter().map(|task| task.id.clone()).collect();
     ids.sort_unstable();

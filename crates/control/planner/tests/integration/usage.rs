@@ -20,7 +20,7 @@ fn create_secret(world: &mut World, name: &str) -> Secret {
     Secret::clone(world.state.secret(&id).expect("the secret"))
 }
 
-/// A stopped service of the application `shop`.
+/// Builds a stopped service of the application `shop`.
 fn web(networks: &[&str], secrets: &[&str]) -> ServiceSpec {
     let mut spec = replicated("web", 0);
     spec.labels.insert(LABEL_STACK.into(), "shop".into());

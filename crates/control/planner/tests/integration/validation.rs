@@ -1,4 +1,4 @@
-//! Which requests are refused, and the wording of the refusals.
+//! Tests for request validation and its error messages.
 
 use crate::world::{World, node, replicated, version};
 use gantry_model::id::SecretId;

@@ -1,5 +1,5 @@
-//! Moves of volumes, on nodes with simulated disks. Every running container appends a row to its volumes once a second,
-//! and must find all earlier rows there.
+//! Moves of volumes, on nodes with simulated disks. Every running container appends a row to its volumes once
+//! a second, and must find all earlier rows there.
 
 use crate::simulation::Rng;
 use crate::world::{World, node, replicated, set_image};
@@ -29,7 +29,7 @@ const ACTIVE_PHASES: [MovePhase; 6] = [
     MovePhase::Cleaning,
 ];
 
-/// The id and the number of rows of each volume.
+/// Data ID and row count of each volume.
 type Volumes = BTreeMap<String, (String, u64)>;
 
 #[derive(Debug, Default)]
@@ -107,7 +107,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The move that is named after the volume `data`.
+    /// Returns the status of the move of volume `data`.
     fn status(&self) -> VolumeMoveStatus {
         self.world.state.resources().get::<VolumeMove>("data").expect("a move").status.clone()
     }
@@ -126,7 +126,7 @@ impl Cluster {
         self.reports.push((node.clone(), report));
     }
 
-    /// Lets either the leader and the containers act, or one node.
+    /// Advances one actor in turn: the leader and containers, or a single node.
     fn tick(&mut self) {
         match self.ticks % (NODES + 1) {
             0 => {
@@ -180,7 +180,7 @@ impl Cluster {
         }
     }
 
-    /// Does what the executor would.
+    /// Simulates a node's executor.
     fn follow(&mut self, number: usize) {
         let id = node(number);
         let moves = gantry_planner::assignment(&self.world.state, &id).volume_moves;
@@ -354,7 +354,7 @@ fn reports_of_another_move_node_or_phase_do_not_count() {
     cluster.report(&node(2), &earlier, MoveEvent::Failed("disk full".into()));
     assert_eq!(
         cluster.finish().message,
-        "the target, node host2, reports: disk full. The data stays on node host1"
+        "target node host2 reported: disk full. The data stays on node host1"
     );
     cluster.start("data", node(2)).expect("a move");
     cluster.until(|phase| phase == MovePhase::Syncing);
@@ -401,7 +401,7 @@ fn the_source_keeps_its_copy_if_the_service_does_not_start() {
     cluster.until(|phase| phase == MovePhase::Starting);
     assert!(cluster.cancel().is_err());
     cluster.world.now += SignedDuration::from_mins(11);
-    assert!(cluster.finish().message.starts_with("service db does not start"));
+    assert!(cluster.finish().message.starts_with("service db failed to start"));
     assert_eq!((cluster.home("data"), cluster.disks[&node(1)].volumes.len()), (node(2), 1));
 }
 

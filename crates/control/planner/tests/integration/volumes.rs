@@ -1,4 +1,4 @@
-//! Tasks stay with their data, and only one of a slot writes to it at a time.
+//! Tests that tasks stay with their data and that each slot has only one writer at a time.
 
 mod model;
 
@@ -83,7 +83,7 @@ fn a_task_waits_for_the_node_of_its_volume_unless_that_is_a_cache() {
 fn an_update_that_cannot_run_beside_the_data_leaves_the_old_task_running() {
     let mut world = World::new(2);
     let mut spec = with_volumes("db", 1, &["data"]);
-    // The node has no room for both tasks either.
+    // The node also lacks the capacity for both tasks.
     spec.task_template.resources.reservations.get_or_insert_default().memory_bytes = 6 << 30;
     let db = run(&mut world, spec);
     let before = world.running(&db);
@@ -359,7 +359,7 @@ fn switching_between_a_shared_volume_and_one_per_replica_warns_without_any_task(
     assert!(warnings(&world, &spread).contains("only the first replica has the data"));
     bind(&mut world, "data@2", &Volume { node_id: node(2), ..Volume::default() });
     assert_eq!(warnings(&world, &spread), "");
-    assert!(warnings(&world, &shared).contains("no longer use their own volumes"));
+    assert!(warnings(&world, &shared).contains("no longer use their own instances of volume"));
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! A world is a cluster in memory: a state, a planner, and agents on nodes that can be killed, cut off and
-//! brought back.
+//! An in-memory cluster for tests: a state, a planner, and agents that can be killed, partitioned and
+//! restored.
 
 use gantry_model::id::{ClusterId, NetworkId, NodeId, ServiceId, TaskId};
 use gantry_model::network::NetworkSpec;
@@ -16,10 +16,10 @@ use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// One node's agent: the real state of its containers, whatever the managers know.
+/// A node's agent, holding the actual container states, which may differ from the managers' view.
 #[derive(Default)]
 pub struct Agent {
-    /// The agent is cut off from the managers, or dead.
+    /// Whether the agent is partitioned or dead.
     pub cut_off: bool,
     /// Containers by task, with the state that the agent would report.
     pub containers: BTreeMap<TaskId, TaskState>,
@@ -32,15 +32,16 @@ pub struct World {
     pub ids: Ids,
     pub now: Timestamp,
     pub agents: BTreeMap<NodeId, Agent>,
-    /// Images whose containers end with an error as soon as they start.
+    /// Images whose containers fail immediately after starting.
     pub broken: BTreeSet<String>,
     /// Images that no node can fetch.
     pub unpullable: BTreeSet<String>,
-    /// Images whose containers end successfully one step after their start.
+    /// Images whose containers exit successfully one step after starting.
     pub short: BTreeSet<String>,
-    /// Images whose health check fails. Their tasks do not get beyond `Starting`, as with Compose's lifecycle.
+    /// Images whose health check fails. Their tasks do not get beyond `Starting`, as with Compose's
+    /// lifecycle.
     pub unhealthy: BTreeSet<String>,
-    /// Images whose program cannot be started.
+    /// Images whose process fails to start.
     pub unstartable: BTreeSet<String>,
     seen: HashMap<TaskId, TaskState>,
     assigner: Option<Assigner>,
@@ -49,7 +50,7 @@ pub struct World {
 }
 
 impl World {
-    /// A cluster of this many ready nodes, called `n1`, `n2` and so on.
+    /// Creates a cluster of ready nodes named `n1`, `n2` and so on.
     pub fn new(nodes: usize) -> Self {
         let mut record = ClusterRecord::default();
         record.cluster.id = ClusterId::parse("c").expect("an id");
@@ -105,7 +106,7 @@ impl World {
         for round in 0..20 {
             let plan = self.planner.plan(&self.state, self.now, &mut self.ids);
             if plan.changes.is_empty() {
-                // The planner's memory must not hide work.
+                // The planner's cache must not hide pending work.
                 let fresh = gantry_planner::plan(&self.state, self.now, &mut self.ids.clone());
                 assert_eq!(fresh.changes, [], "a planner without memory has more to do");
                 assert_eq!(fresh.wake_at, plan.wake_at, "a planner without memory wakes at another time");
@@ -117,7 +118,7 @@ impl World {
         panic!("the plan does not come to rest: {:#?}", plan.changes);
     }
 
-    /// One second: the managers plan, each agent does one step and reports, and the managers plan again.
+    /// Simulates one second: plans, lets each agent take a step and report, and plans again.
     pub fn step(&mut self) {
         self.settle();
         self.agents_act();
@@ -132,7 +133,7 @@ impl World {
         }
     }
 
-    /// Steps until a condition holds; fails after a minute of the world's time.
+    /// Steps until a condition holds, and panics after 120 steps.
     pub fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
         for _ in 0..120 {
             if holds(self) {
@@ -193,14 +194,14 @@ impl World {
         self.check_slots();
         self.check_nodes();
         self.check_addresses();
-        // This check takes longer than everything else.
+        // This check is by far the slowest, so run it only occasionally.
         if self.state.index().is_multiple_of(3) {
             self.check_assignments();
         }
     }
 
-    /// A node with the same revision has the same assignment, and an assigner with a memory makes the same
-    /// ones as a new one.
+    /// Asserts that an unchanged revision implies an unchanged assignment, and that incremental assignments
+    /// match ones built from scratch.
     fn check_assignments(&mut self) {
         let state = Arc::new(self.state.clone());
         let assigner = self.assigner.get_or_insert_with(|| Assigner::new(Arc::clone(&state)));
@@ -221,8 +222,8 @@ impl World {
         }
     }
 
-    /// One container runs in each slot, or two while one replaces the other. Containers on nodes that the
-    /// managers cannot reach do not count, because nobody can stop them.
+    /// Asserts that each slot runs at most one container, or two during a replacement. Containers on
+    /// unreachable nodes are ignored because they cannot be stopped.
     fn check_slots(&self) {
         type Slot = (ServiceId, u64, Option<NodeId>);
         let mut running: BTreeMap<Slot, Vec<&Arc<Task>>> = BTreeMap::new();
@@ -267,7 +268,7 @@ impl World {
                 "{} is oversubscribed",
                 node.id
             );
-            // The tasks of a berth have its ports together.
+            // Tasks that share a sandbox also share its ports.
             let successors =
                 self.state.tasks_of_node(&node.id).filter(|task| task.inherited_sandbox.is_some());
             let most = 1 + successors.filter(|task| !task.status.state.is_terminal()).count();
@@ -335,13 +336,13 @@ impl World {
         self.apply(&[Change::replace(Object::Node(Box::new(changed)))]);
     }
 
-    /// The managers stop hearing from the node's agent, and notice it.
+    /// Partitions a node and marks it down.
     pub fn lose(&mut self, number: usize) {
         self.agents.get_mut(&node(number)).expect("the agent").cut_off = true;
         self.change_node(number, |node| node.status.state = NodeState::Down);
     }
 
-    /// The managers hear from the node's agent again.
+    /// Reconnects a node and marks it ready.
     pub fn regain(&mut self, number: usize) {
         self.agents.get_mut(&node(number)).expect("the agent").cut_off = false;
         self.change_node(number, |node| node.status.state = NodeState::Ready);
@@ -355,7 +356,7 @@ impl World {
         self.service(id).update_status.map(|status| status.state)
     }
 
-    /// The tasks of a service that are wanted and run.
+    /// Returns a service's running tasks that are not being stopped.
     pub fn running(&self, id: &ServiceId) -> Vec<Arc<Task>> {
         let runs = |task: &&Arc<Task>| {
             task.status.state == TaskState::Running && task.desired_state <= TaskState::Complete
@@ -365,7 +366,7 @@ impl World {
         tasks
     }
 
-    /// How many tasks of a service run on each node.
+    /// Counts a service's running tasks on each node.
     pub fn spread(&self, id: &ServiceId) -> Vec<usize> {
         let running = self.running(id);
         self.agents.keys().map(|node| running.iter().filter(|task| task.node_id == *node).count()).collect()
@@ -395,7 +396,7 @@ impl World {
     }
 }
 
-/// The next state of a container.
+/// Returns a container's next state.
 fn next(state: TaskState, wanted: Goal, broken: bool, short: bool) -> TaskState {
     use TaskState as S;
     match (state, wanted) {
@@ -415,7 +416,7 @@ pub fn node(number: usize) -> NodeId {
     NodeId::parse(&format!("n{number:05}")).expect("an id")
 }
 
-/// A replicated service.
+/// Builds a replicated service spec.
 pub fn replicated(name: &str, replicas: u64) -> ServiceSpec {
     let mut spec = ServiceSpec { name: name.into(), ..ServiceSpec::default() };
     spec.mode = ServiceMode::Replicated { replicas };
@@ -424,7 +425,7 @@ pub fn replicated(name: &str, replicas: u64) -> ServiceSpec {
     spec
 }
 
-/// A global service.
+/// Builds a global service spec.
 pub fn global(name: &str) -> ServiceSpec {
     ServiceSpec { mode: ServiceMode::Global, ..replicated(name, 1) }
 }

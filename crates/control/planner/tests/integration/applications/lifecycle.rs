@@ -1,4 +1,4 @@
-//! Compose's lifecycle: what is restarted, replaced and rolled back, and what a deployment waits for.
+//! Tests for restarts, replacements, rollbacks and deployment waits under the Compose lifecycle.
 
 use super::{Cluster, Services, component};
 use crate::world::{World, replicated};
@@ -15,7 +15,7 @@ use gantry_planner::status::service_status;
 use gantry_resources::application::{Condition, Dependency, DeploymentState, Recreate};
 use std::sync::Arc;
 
-/// An application with the service `app`, as `gantry up` would describe it.
+/// Builds an application with the service `app`, as `gantry up` would.
 fn stateless(image: &str, restart: RestartCondition) -> Services {
     let (key, mut service) = component(replicated("app", 1), image, &[]);
     service.spec.labels.insert(LIFECYCLE_LABEL.into(), "compose".into());
@@ -51,7 +51,7 @@ fn deployed(nodes: usize, services: Services) -> (Cluster, ServiceId) {
     (cluster, id)
 }
 
-/// The tasks of a service, the oldest first.
+/// Returns a service's tasks, oldest first.
 fn tasks(world: &World, service: &ServiceId) -> Vec<Arc<Task>> {
     let mut tasks: Vec<_> = world.state.tasks_of_service(service).cloned().collect();
     tasks.sort_by_key(|task| task.created_at);
@@ -124,7 +124,7 @@ fn a_failed_writer_keeps_the_other_replicas_on_the_old_version() {
         })
     };
     let (mut cluster, app) = deployed(1, three("db:1"));
-    assert!(cluster.deploy(three("broken")).reason().contains("only `gantry rollback`"));
+    assert!(cluster.deploy(three("broken")).reason().contains("run `gantry rollback` to restore"));
     assert_eq!((cluster.image("app"), cluster.world.running(&app).len()), ("broken", 2));
 }
 

@@ -1,5 +1,5 @@
-//! ACME orders succeed or fail, certificates age, and hosts come and go. A host is ordered exactly when it has no
-//! current certificate and its backoff is over, no matter which leader saw the failures.
+//! Simulates ACME successes and failures, certificate aging and hostname changes. An order must be placed
+//! exactly when a hostname has no current certificate and its backoff has elapsed, across leader changes.
 
 use super::{Cluster, Scenario};
 use gantry_planner::Change;
@@ -13,7 +13,7 @@ const OWN_HOST: &str = "www.own.test";
 /// How long after its order a certificate is renewed, in seconds.
 const RENEW_AFTER: i64 = 60;
 
-/// What the ACME server knows about a host. Times are seconds since 1970.
+/// The ACME server's order history for a hostname. Times are Unix seconds.
 #[derive(Default)]
 struct History {
     failures: u32,
@@ -24,7 +24,7 @@ pub struct Acme {
     /// The hosts that services want, except [`OWN_HOST`].
     hosts: BTreeMap<&'static str, History>,
     stored: Vec<StoredCertificate>,
-    /// The host of the running order, which ends with the leader's term.
+    /// Hostname of the order in progress, which is lost on a leader change.
     ordering: Option<String>,
 }
 

@@ -1,5 +1,5 @@
-//! The load of services jumps. Their replicas stay within the policy's bounds and cover the load. They shrink only if
-//! every node has reported and fewer were enough for the whole delay, even if another leader saw the peak.
+//! Simulates load spikes. Replica counts must cover the load within the policy's bounds, and may shrink only
+//! after all nodes have reported low load for the whole delay, even across leader changes.
 
 use super::{Cluster, NODES, Scenario};
 use crate::world::{World, node, replicated};

@@ -1,5 +1,5 @@
-//! Faults pause and kill the tasks of the autoscaled service `web`. They act only within their rounds and budgets,
-//! end when they are stopped, and kill once per round, even if the leader changes within it.
+//! Faults pause and kill the tasks of the autoscaled service `web`. They act only within their rounds and
+//! budgets, end when they are stopped, and kill once per round, even if the leader changes within it.
 
 use super::{Cluster, NODES, Scenario};
 use crate::world::node;
@@ -19,17 +19,18 @@ const DURATION: u64 = 40;
 const INTERVAL: u64 = 50;
 const MAX_VICTIMS: usize = 2;
 
-/// The controller keeps nothing that its decision depends on, so all of this belongs to the nodes or to the checks.
+/// Simulated node state and test bookkeeping. The controller's decision itself is stateless.
 #[derive(Default)]
 pub struct Faults {
-    /// The pauses that each node carries out.
+    /// Active pause injections by node.
     paused: BTreeMap<NodeId, Vec<Injection>>,
     is_stopped: bool,
     killed_rounds: BTreeSet<(ResourceId, u64)>,
 }
 
 impl Faults {
-    /// Nodes report no past injections, as after a restart of their daemons. So only the store prevents a second kill.
+    /// Builds inventories without past injections, as after a daemon restart, so that only the store prevents
+    /// a second kill.
     fn inventories(&self, cluster: &Cluster) -> BTreeMap<NodeId, NodeInventory> {
         let inventory = |id: NodeId| {
             let containers = cluster.world.agents[&id].containers.iter();

@@ -1,5 +1,5 @@
-//! Nodes are promoted and demoted. Only demoted managers are removed from the store's members, and after each step the
-//! nodes show exactly the members, their reachability and the one leader.
+//! Nodes are promoted and demoted. Only demoted managers are removed from the store's members, and after each
+//! step the nodes show exactly the members, their reachability and the one leader.
 
 use super::{Cluster, NODES, Scenario};
 use crate::world::{World, node};
@@ -72,7 +72,7 @@ impl Scenario for Managers {
             assert_eq!(shown, expected, "{id} at second {}", cluster.second);
             cluster.record("membership: unreachable", expected.is_some() && !is_connected);
         }
-        // Raft may refuse a removal, so it must be planned again, perhaps by the next leader.
+        // Raft may reject a removal, which must then be planned again, possibly by the next leader.
         if !removals.is_empty() && cluster.one_in(2) {
             self.voters.retain(|id| !removals.contains(id));
             cluster.record("membership: removed", true);

@@ -1,5 +1,5 @@
-//! Daemons and machines fail, and clocks drift. A node is marked down only after it has missed its heartbeats or has
-//! died, and is fenced only after its lease has run out, including a lease from a deposed leader.
+//! Daemons and machines fail, and clocks drift. A node is marked down only after it has missed its heartbeats
+//! or has died, and is fenced only after its lease has run out, including a lease from a deposed leader.
 
 use super::{Cluster, NODES, Scenario};
 use crate::world::{World, node, replicated};
@@ -11,16 +11,16 @@ use gantry_planner::{clock, lease};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// In seconds, like all times here.
+/// Heartbeat period in seconds, the unit of all times in this module.
 const HEARTBEAT: u64 = 2;
 const ELECTION_TIMEOUT: u64 = 2;
 const LEASE: u64 = lease::LEASE_DURATION.as_secs();
 
-/// The truth about a node, which no leader knows.
+/// A node's actual state, hidden from the leader.
 #[derive(Default)]
 struct Machine {
     outage_end: u64,
-    /// Whether its kernel is silent during the outage, too.
+    /// Whether the whole machine is down during the outage, not just the daemon.
     is_dead: bool,
     last_heartbeat: u64,
     lease_end: u64,
@@ -32,7 +32,7 @@ pub struct NodeHealth {
     /// The leader at the last step.
     leader: usize,
     detector: FailureDetector,
-    /// When this leader last heard each node, and so renewed its lease.
+    /// Time of each node's last heartbeat and lease renewal under this leader.
     heard: BTreeMap<usize, u64>,
 }
 
@@ -62,7 +62,7 @@ impl NodeHealth {
         self.machines[&number].is_dead && second < self.machines[&number].outage_end
     }
 
-    /// The nodes send heartbeats, or kill their singletons when the lease runs out.
+    /// Sends each node's heartbeat, or kills its singletons if the lease has expired.
     fn run_nodes(&mut self, cluster: &mut Cluster) {
         let (second, world) = (cluster.second, &mut cluster.world);
         for (&number, machine) in &mut self.machines {
@@ -84,7 +84,7 @@ impl NodeHealth {
         }
     }
 
-    /// Now and then, all nodes miss a healthy one for a single check.
+    /// Builds reachability reports, occasionally listing a healthy node as unreachable for one check.
     fn evidence(&self, cluster: &mut Cluster) -> Evidence {
         let (second, follower) = (cluster.second, cluster.some_follower());
         let has_glitch = second.is_multiple_of(7) && self.machines[&follower].outage_end + HEARTBEAT < second;
@@ -166,7 +166,7 @@ impl Scenario for NodeHealth {
     fn step(&mut self, cluster: &mut Cluster) {
         let previous = std::mem::replace(&mut self.leader, cluster.leader);
         if previous != cluster.leader && cluster.one_in(2) {
-            // It is partitioned, and renews its own lease until it notices that it has no majority.
+            // The partitioned leader renews its own lease until it notices the loss of quorum.
             let lease_end = cluster.second + 2 * ELECTION_TIMEOUT + LEASE;
             let machine = self.start_outage(cluster, previous);
             machine.lease_end = lease_end;

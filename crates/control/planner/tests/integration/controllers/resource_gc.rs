@@ -1,5 +1,5 @@
-//! Resources with owners and finalizers are created and removed. The collector removes exactly those that were deleted
-//! or have lost their owner, and waits for their finalizers.
+//! Resources with owners and finalizers are created and removed. The collector removes exactly those that
+//! were deleted or have lost their owner, and waits for their finalizers.
 
 use super::{Cluster, Scenario};
 use crate::teams::settings_of;
@@ -8,7 +8,7 @@ use gantry_resources::RawResource;
 
 const KIND: &str = "quota";
 
-/// The collector's decision has no memory.
+/// The resource garbage collection scenario, which is stateless.
 pub struct ResourceGc;
 
 fn resources(cluster: &Cluster) -> Vec<RawResource> {

@@ -51,11 +51,11 @@ struct Model {
     releases: Vec<[ServiceSpec; 2]>,
     /// A backup of the store, with the names and releases of that time.
     backup: Option<(State, [String; 5], Vec<[ServiceSpec; 2]>)>,
-    /// A user has asked to go back from the versions up to this one.
+    /// Highest version that a user has explicitly rolled back from.
     reverted: u64,
     /// The services that must not run, because a user has stopped their container.
     stopped_by_user: BTreeSet<String>,
-    /// Makes names, versions and ids unique.
+    /// Counter for unique names, versions and IDs.
     counter: u64,
     log: Vec<String>,
 }
@@ -127,7 +127,7 @@ impl Model {
         self.plan();
     }
 
-    /// Containers write whether their node reaches the managers or not.
+    /// Performs the writes of a node's containers, even while the node is partitioned.
     fn write(&mut self, node: &NodeId) {
         let writes = self.machines.get_mut(node).expect("a machine").run_containers();
         if writes.iter().map(|(_, name)| name).collect::<BTreeSet<_>>().len() < writes.len() {
@@ -153,7 +153,7 @@ impl Model {
         }
     }
 
-    /// A service that waits although a node could take it must say that it waits for its data.
+    /// Asserts that a task pending despite an available node reports its data as the reason.
     fn check_reasons(&self) {
         let has_open_node = self.world.state.nodes().iter().any(|node| {
             node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
@@ -185,7 +185,8 @@ impl Model {
             self.check_reasons();
         }
         self.repair_all();
-        // A task that was killed during its restart delay has a successor with another delay, each of up to a minute.
+        // A task that was killed during its restart delay has a successor with another delay, each of up to a
+        // minute.
         let mut serving = [0; 5];
         for _ in 0..15 {
             self.seconds(12);

@@ -11,11 +11,11 @@ use gantry_resources::volume_move::VolumeMove;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Images have the form `BEHAVIOR:VERSION`. This one declares `VOLUME /image`.
+/// Image behavior that declares `VOLUME /image`. Images have the form `BEHAVIOR:VERSION`.
 pub const WITH_VOLUME: &str = "store";
-/// Writes for a moment, and exits with an error.
+/// Image behavior that writes briefly and then exits with an error.
 pub const CRASHES: &str = "crashes";
-/// Its program cannot be started.
+/// Image behavior whose process fails to start.
 pub const UNSTARTABLE: &str = "unstartable";
 
 /// A volume or a host path.
@@ -23,19 +23,19 @@ pub const UNSTARTABLE: &str = "unstartable";
 pub struct Directory {
     id: String,
     pub rows: u64,
-    /// The version that has written last.
+    /// Version of the last writer.
     pub version: u64,
 }
 
 pub struct Container {
-    /// Its task as the node has last seen it.
+    /// The task as last seen by the node.
     pub task: Arc<Task>,
     pub state: TaskState,
     pub condition: Option<TaskCondition>,
     pub goal: Goal,
-    /// Seconds until it has stopped, once it is told to.
+    /// Seconds that the container takes to exit after a stop request.
     grace: u8,
-    /// Seconds for which it has run.
+    /// Running time in seconds.
     age: u64,
     volumes: Vec<TaskVolume>,
 }
@@ -46,7 +46,7 @@ pub struct Machine {
     host_paths: BTreeMap<String, Directory>,
     /// The volumes on a disk that is not mounted.
     pub unmounted: Option<BTreeMap<String, Directory>>,
-    /// The copies of the moves to this node, by their new ids.
+    /// Staged copies of incoming volume moves, by new data ID.
     staging: BTreeMap<String, Directory>,
     pub containers: BTreeMap<TaskId, Container>,
     pub is_cut_off: bool,
@@ -60,7 +60,7 @@ pub fn version(task: &Task) -> u64 {
     image(task).1.parse().expect("a number")
 }
 
-/// The volumes that the engine would give a task's container, without their ids.
+/// Returns the volumes that the engine would mount for a task, without IDs.
 fn mounted(task: &Task) -> Vec<TaskVolume> {
     let named = task.spec.mounts().iter().filter_map(|mount| task.replica().bound_volume(mount));
     let named = named.map(|name| TaskVolume { name, ..TaskVolume::default() });
@@ -86,7 +86,7 @@ impl Container {
 }
 
 impl Machine {
-    /// A host path that does not exist is created empty.
+    /// Returns a volume or host path. A missing host path reads as empty.
     pub fn directory(&self, name: &str) -> Directory {
         self.volumes.get(name).or_else(|| self.host_paths.get(name)).cloned().unwrap_or_default()
     }
@@ -101,7 +101,7 @@ impl Machine {
         self.containers.values().flat_map(|it| &it.volumes).any(|it| it.name == volume)
     }
 
-    /// Lets a second pass, and returns who writes where.
+    /// Advances one second and returns each writing task with the volume or path that it writes to.
     pub fn run_containers(&mut self) -> Vec<(Arc<Task>, String)> {
         let mut writes = Vec::new();
         for container in self.containers.values_mut().filter(|it| it.is_running()) {
@@ -118,7 +118,7 @@ impl Machine {
         writes
     }
 
-    /// A container that a user has stopped has no process to kill.
+    /// Kills all containers except those that a user has already stopped.
     pub fn kill_containers(&mut self) {
         let alive =
             self.containers.values_mut().filter(|it| !it.state.is_terminal() && it.condition.is_none());
@@ -137,7 +137,7 @@ impl Model {
         }
     }
 
-    /// Does one step for each task, as the agent and the executor would.
+    /// Advances each task by one step, as the agent and executor would.
     pub(super) fn follow_assignment(&mut self, node: &NodeId) {
         let state = &self.world.state;
         let Machine { containers, volumes, .. } = self.machines.get_mut(node).expect("a machine");
@@ -214,7 +214,7 @@ impl Model {
         }
     }
 
-    /// Does one step for each move from or to a node.
+    /// Advances each of a node's volume moves by one step.
     pub(super) fn follow_moves(&mut self, node: &NodeId) {
         if self.world.state.resources().all::<VolumeMove>().all(|item| !item.status.phase.is_active()) {
             return;

@@ -1,4 +1,4 @@
-//! What users and faults do to the cluster.
+//! User operations and faults for the model-based test.
 
 use super::machine::{CRASHES, Machine, UNSTARTABLE, WITH_VOLUME};
 use super::{BIND_MOUNT, DATABASE, IMAGE_VOLUME, Model, NODES, PER_SLOT, STATELESS};
@@ -31,7 +31,7 @@ macro_rules! operations {
         pub enum Operation { $($name),* }
 
         impl Operation {
-            /// Repairs come several times, so that the cluster is not broken for most of a sequence.
+            /// All operations. `Repair` is repeated so that the cluster is not broken for most of a sequence.
             pub const ALL: &[Self] = &[$(Self::$name),*, Self::Repair, Self::Repair, Self::Repair];
         }
     };
@@ -235,7 +235,7 @@ impl Model {
             ids: [self.world.ids.resource(), self.world.ids.resource()],
             ..Submission::default()
         };
-        // The volume and the host path belong to different services, so nothing can refuse this.
+        // The volume and the host path belong to different services, so pinning cannot fail.
         let changes = application::submit(state, &submission, self.world.now).expect("a deployment");
         self.world.apply(&changes);
         self.stopped_by_user.clear();
@@ -269,7 +269,7 @@ impl Model {
         self.update(index, |spec| spec.mode = ServiceMode::Replicated { replicas });
     }
 
-    /// Does what the autoscaler does when requests cease or come back.
+    /// Simulates the autoscaler scaling a service to zero or back up.
     fn set_idle(&mut self, index: usize, is_idle: bool) {
         let service = Service {
             scale: is_idle.then(Scale::default),
@@ -309,7 +309,8 @@ impl Model {
         }
     }
 
-    /// Runs `docker start` for all stopped containers of a node. The engine refuses those whose task is ending.
+    /// Runs `docker start` for all stopped containers of a node. The engine refuses those whose task is
+    /// ending.
     fn start_containers(&mut self, number: usize) {
         let Machine { containers, unmounted, .. } = self.machines.get_mut(&node(number)).expect("a machine");
         for container in containers.values_mut().filter(|it| unmounted.is_none() && it.goal == Goal::Run) {
@@ -348,7 +349,7 @@ impl Model {
         }
     }
 
-    /// Asks for a move of some volume. The managers may refuse.
+    /// Requests a move of some volume, which the managers may reject.
     fn move_volume(&mut self, number: usize) {
         let records: Vec<String> =
             self.world.state.resources().all::<Volume>().map(|it| it.metadata.name.clone()).collect();
@@ -398,7 +399,8 @@ impl Model {
         });
     }
 
-    /// An id protects a volume only once the managers have it, and have told it to the tasks.
+    /// Returns whether a disk loss would be detected. That requires the managers and tasks to know the data
+    /// IDs.
     fn may_lose_disk(&self, number: usize) -> bool {
         let (id, state) = (node(number), &self.world.state);
         let machine = &self.machines[&id];
