@@ -1,5 +1,5 @@
-//! Facts about the cluster for the handlers of other resources: its part of `info`, and its networks beside
-//! the local ones.
+//! Cluster data for the handlers of other resources: the `Swarm` section of `/info`, and swarm-scoped
+//! networks.
 
 use crate::daemon::Daemon;
 use gantry_api::error::ErrorKind;
@@ -13,10 +13,11 @@ use gantry_planner::usage;
 use std::collections::BTreeMap;
 
 impl Daemon {
-    /// The `Swarm` section of `/info`.
+    /// Returns the `Swarm` section of `/info`.
     pub fn swarm_section(&self) -> serde_json::Value {
         let info = self.cluster.info();
-        // Docker's clients see a single machine as in no swarm, which they may let make or join one.
+        // A standalone node reports itself as not in a swarm, so that Docker clients can still initialize or
+        // join one.
         let mut shown = if info.alone { section(&LocalInfo::default()) } else { section(&info) };
         if info.alone {
             shown["GantryAlone"] = true.into();
@@ -27,12 +28,12 @@ impl Daemon {
         shown
     }
 
-    /// Whether this node knows the cluster's objects.
+    /// Returns whether this node has access to the cluster state.
     fn is_manager(&self) -> bool {
         self.cluster.info().control_available
     }
 
-    /// Networks of the cluster, if this node knows them.
+    /// Returns the cluster's networks on a manager, or the locally known overlay networks on a worker.
     pub async fn cluster_networks(&self) -> Vec<Network> {
         if !self.is_manager() {
             return self.networks.overlays();
@@ -40,18 +41,28 @@ impl Daemon {
         self.cluster.networks().await.unwrap_or_default()
     }
 
-    /// Creates a network of the cluster. Returns its id.
+    /// Creates a swarm-scoped network and returns its ID.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not a manager, the leader is unreachable, the spec is invalid or the name is in
+    /// use.
     pub async fn create_cluster_network(&self, spec: NetworkSpec) -> Result<String, ApiError> {
         Ok(self.cluster.create_network(spec).await?.to_string())
     }
 
-    /// Removes a network of the cluster.
+    /// Removes a swarm-scoped network.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not a manager, the leader is unreachable, or the network is missing or in use.
+    /// The error has the kind `InUse` unless the network's only users are already shutting down.
     pub async fn remove_cluster_network(&self, network: &Network) -> Result<(), ApiError> {
         let Err(error) = self.cluster.remove_network(network.id.as_str()).await else { return Ok(()) };
         if error.kind != gantry_cluster::ErrorKind::FailedPrecondition {
             return Err(error.into());
         }
-        // `gantry down` waits for tasks that are leaving, but not for the services of others.
+        // `gantry down` waits for tasks that are shutting down, but not for other applications' services.
         let state = self.cluster.state().await?;
         let is_needed = state
             .network(&network.id)
@@ -59,7 +70,8 @@ impl Daemon {
         Err(ApiError::from(error).of_kind(is_needed.then_some(ErrorKind::InUse)))
     }
 
-    /// The nodes of an overlay network and, on request, its services.
+    /// Returns an overlay network's peer nodes and, if `verbose` is set, its services. Both are `None` on a
+    /// worker.
     pub async fn overlay_details(
         &self,
         network: &NetworkId,
@@ -123,7 +135,7 @@ fn service_task(task: &Task, network: &NetworkId) -> ServiceTask {
     }
 }
 
-/// `swarm.Info` of Docker's API.
+/// Converts `info` to the Docker API's `swarm.Info`.
 fn section(info: &LocalInfo) -> serde_json::Value {
     let managers = (!info.remote_managers.is_empty()).then_some(&info.remote_managers);
     let mut section = serde_json::json!({

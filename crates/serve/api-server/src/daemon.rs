@@ -1,4 +1,4 @@
-//! The parts of the daemon, as handlers see them.
+//! The daemon components that are available to handlers.
 
 use crate::relays::Relays;
 use crate::subscriptions::Subscriptions;
@@ -25,7 +25,7 @@ use std::sync::atomic::AtomicI64;
 
 /// The daemon's settings that handlers need.
 pub struct ApiSettings {
-    /// The fields of `/info` that only repeat settings. The handler fills in the others.
+    /// The `/info` fields that come straight from the configuration. The handler fills in the rest.
     pub info: InfoResponse,
     /// Returns the current warnings about the settings, for `/info`.
     pub warnings: Box<dyn Fn() -> Vec<(WarningKind, String)> + Send + Sync>,
@@ -35,7 +35,7 @@ pub struct ApiSettings {
     pub has_cgroups: bool,
     /// Whether clients are advised to build with BuildKit.
     pub buildkit: bool,
-    /// The advertise address, if a request names none.
+    /// The advertise address to use if a request does not specify one.
     pub default_addr: Option<IpAddr>,
     /// The default options of new networks, by driver.
     pub network_options: BTreeMap<String, BTreeMap<String, String>>,
@@ -47,50 +47,50 @@ pub struct ApiSettings {
     pub registry_dir: PathBuf,
 }
 
-/// The parts of a running daemon. Only handlers see all of them.
+/// The components of a running daemon. Only handlers have access to all of them.
 pub struct Daemon {
-    /// The settings.
+    /// The daemon settings that handlers need.
     pub settings: ApiSettings,
-    /// The machine.
+    /// Information about the host machine.
     pub host: Host,
     /// The node's name.
     pub name: String,
-    /// Images.
+    /// The image store.
     pub images: Arc<Store>,
     /// Pulls images with this node's settings.
     pub puller: Arc<Puller>,
-    /// Local networks.
+    /// The manager of node-local networks.
     pub networks: Arc<Networks>,
-    /// Containers, volumes and events.
+    /// The engine, which manages containers, volumes and events.
     pub engine: Engine,
-    /// This node's part in a cluster.
+    /// The handle to this node's cluster membership and the cluster API.
     pub cluster: Cluster,
     /// Migrations from Docker.
     pub migrations: gantry_migration::Migrations,
-    /// Builds.
+    /// The image build service.
     pub builds: Arc<BuildService>,
     /// The node's registry, if it has one.
     pub registry: Option<Arc<Registry>>,
     /// Metrics, history and alerts.
     pub monitor: Arc<Monitor>,
-    /// Fault injection.
+    /// The fault injection agent.
     pub faults: Arc<FaultAgent>,
-    /// Garbage collection.
+    /// The garbage collector.
     pub collector: Arc<Collector>,
     /// Authentication and RBAC.
     pub authorizer: Arc<Authorizer>,
-    /// The dashboard.
+    /// The web dashboard.
     pub dashboard: Arc<Dashboard>,
-    /// What handlers keep between requests.
+    /// Handler state that outlives a request.
     pub state: HandlerState,
 }
 
-/// What handlers keep between requests.
+/// Handler state that outlives a request.
 #[derive(Default)]
 pub struct HandlerState {
     pub(crate) relays: Relays,
     pub(crate) schedulers: Subscriptions,
-    /// The number of clients that follow events.
+    /// The number of clients subscribed to the event stream.
     pub(crate) listeners: Arc<AtomicI64>,
 }
 

@@ -1,7 +1,7 @@
-//! Carries out the move of a task (`gantry_planner::live_migration`), on the manager that was asked for it.
+//! Runs a task's live migration (`gantry_planner::live_migration`) on the manager that received the request.
 //!
-//! Nothing depends on this daemon's survival. If it dies before the move is finished, the old container goes on by itself when
-//! its time is over, and the leader removes the new task.
+//! A crash of this daemon is safe. If it dies before the migration completes, the source container resumes
+//! when its freeze timeout expires, and the leader removes the new task.
 
 use crate::daemon::Daemon;
 use axum::body::Body;
@@ -13,16 +13,17 @@ use gantry_planner::live_migration::{PREPARE_TIMEOUT, arrives, find_task};
 use http::{Method, Request};
 use std::time::{Duration, Instant};
 
-/// The old container stays frozen for so much longer than the move may take. Meanwhile its node learns that it has to stop.
+/// How long the source container stays frozen beyond the migration timeout, so that its node has time to
+/// receive the stop order.
 pub const FREEZE_MARGIN: Duration = Duration::from_secs(15);
-/// How long a node may take for a small request, and the new task until it counts as running.
+/// The timeout for short node requests, and for the new task to reach the running state.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often the state of the new task is looked at.
+/// The interval at which the new task's state is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The longest answer of a node that is no archive.
+/// The maximum size in bytes of a node's response, except for checkpoint archives.
 const MAX_RESPONSE_SIZE: usize = 64 << 10;
 
-/// Moves a task. It is frozen for `timeout` at most.
+/// Live-migrates `task` to `node`, freezing it for at most `timeout`.
 pub async fn execute(
     daemon: &Daemon,
     task: &str,
@@ -32,7 +33,8 @@ pub async fn execute(
     let moved = async {
         let state = daemon.cluster.state().await?;
         let old = find_task(&state, task).map_err(gantry_cluster::Error::from)?;
-        // A new move gives an earlier one up. It should not, if that has frozen the task already.
+        // A new migration aborts an earlier one, which must not happen once the earlier one has frozen the
+        // task.
         if let Some(earlier) =
             state.tasks_of_service(&old.service_id).find(|one| arrives(one) && one.slot == old.slot)
         {
@@ -43,8 +45,9 @@ pub async fn execute(
         let name = reached(daemon, &new, TaskState::Running, STEP_TIMEOUT).await?.container_name();
         Ok(LiveMigrationResult { task_id: new, name, paused_ms: paused.as_millis() })
     };
-    let named =
-        |error: ApiError| ApiError::new(error.status, format!("move {task} to {node}: {}", error.message));
+    let named = |error: ApiError| {
+        ApiError::new(error.status, format!("failed to move {task} to {node}: {}", error.message))
+    };
     moved.await.map_err(named)
 }
 
@@ -55,20 +58,20 @@ struct LiveMigration<'a> {
 }
 
 impl LiveMigration<'_> {
-    /// Finishes the move, or gives it up. Returns how long the task was frozen.
+    /// Completes the migration, or aborts it on failure. Returns how long the task was frozen.
     async fn whole(&self, timeout: Duration) -> Result<Duration, ApiError> {
         let cluster = &self.daemon.cluster;
         let new = match self.prepare().await {
             Ok(new) => new,
             Err(error) => {
-                // Otherwise the leader does it later.
+                // If the abort fails, the leader cleans up later.
                 drop(cluster.abort_migration(self.new).await);
                 return Err(error);
             }
         };
         let begun = Instant::now();
         let carried =
-            within(timeout, "carry the memory over", self.carry(&new, timeout + FREEZE_MARGIN)).await;
+            within(timeout, "transfer the checkpoint", self.carry(&new, timeout + FREEZE_MARGIN)).await;
         let is_carried = carried.is_ok();
         let error = match carried {
             Ok(()) => match cluster.finish_migration(self.new).await {
@@ -77,30 +80,31 @@ impl LiveMigration<'_> {
             },
             Err(error) => error,
         };
-        // A write without an answer may have happened. Then the old container must not go on.
+        // An unacknowledged write may still have been committed, in which case the source container must not
+        // resume.
         if cluster.abort_migration(self.new).await.is_ok() || !is_carried {
             let query = format!("?move={}", self.new);
             let resume = self.ask(self.old, Method::DELETE, &query, Body::empty());
-            if let Err(error) = within(STEP_TIMEOUT, "let the task go on", resume).await {
-                tracing::warn!(task = %self.old.id, error = error.message, "a task stays frozen until its time is over");
+            if let Err(error) = within(STEP_TIMEOUT, "resume the task", resume).await {
+                tracing::warn!(task = %self.old.id, error = error.message, "failed to resume the task; it stays frozen until its freeze timeout expires");
             }
         }
         Err(error)
     }
 
-    /// Does all that needs no pause. Returns the new task.
+    /// Runs the steps that do not require freezing the task, and returns the new task.
     async fn prepare(&self) -> Result<Task, ApiError> {
         let here = self.check(self.old).await?;
         let new = reached(self.daemon, self.new, TaskState::Ready, PREPARE_TIMEOUT).await?;
         if self.check(&new).await? != here {
             return Err(ApiError::conflict(
-                "the two nodes have different images under the name in the service",
+                "the service's image name refers to different images on the two nodes",
             ));
         }
         Ok(new)
     }
 
-    /// Asks the node of a task whether its container can take part. Returns the id of its image.
+    /// Asks the task's node whether the container can be migrated, and returns its image ID.
     async fn check(&self, task: &Task) -> Result<String, ApiError> {
         let answer = async { text(self.ask(task, Method::GET, "", Body::empty()).await?).await };
         within(STEP_TIMEOUT, "check a node", answer).await
@@ -112,11 +116,12 @@ impl LiveMigration<'_> {
         self.ask(new, Method::PUT, "", archive).await.map(drop)
     }
 
-    /// Sends a request about the container of a task to its node. Returns the body of a good answer.
+    /// Sends a migration request for the task's container to its node, and returns the response body on
+    /// success.
     async fn ask(&self, task: &Task, method: Method, query: &str, body: Body) -> Result<Body, ApiError> {
         let container =
             task.status.container_status.as_ref().map_or("", |status| status.container_id.as_str());
-        // A node has reported the id, and it becomes part of a path.
+        // Validate the ID, because another node reported it and it becomes part of a URL path.
         let container =
             gantry_model::id::ContainerId::parse(container).map_err(|e| ApiError::internal(e.to_string()))?;
         let request = Request::builder().method(method).uri(format!("/gantry/moves/{container}{query}"));
@@ -129,14 +134,17 @@ impl LiveMigration<'_> {
         let said: serde_json::Value = serde_json::from_str(&text(body).await?).unwrap_or_default();
         let node = self.daemon.cluster.known_nodes().into_iter().find(|node| node.id == task.node_id);
         let node = node.map_or_else(|| task.node_id.to_string(), |node| node.description.hostname);
-        Err(ApiError::new(status, format!("on {node}: {}", said["message"].as_str().unwrap_or("no reason"))))
+        Err(ApiError::new(
+            status,
+            format!("on {node}: {}", said["message"].as_str().unwrap_or("unknown error")),
+        ))
     }
 }
 
 async fn text(body: Body) -> Result<String, ApiError> {
     let bytes = axum::body::to_bytes(body, MAX_RESPONSE_SIZE).await;
-    let bytes =
-        bytes.map_err(|error| ApiError::unavailable(format!("read the answer of a node: {error}")))?;
+    let bytes = bytes
+        .map_err(|error| ApiError::unavailable(format!("failed to read the node's response: {error}")))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
@@ -145,11 +153,11 @@ async fn within<T>(
     operation: &str,
     work: impl Future<Output = Result<T, ApiError>>,
 ) -> Result<T, ApiError> {
-    let late = |_| Err(ApiError::unavailable(format!("{operation}: not done within {limit:?}")));
+    let late = |_| Err(ApiError::unavailable(format!("{operation}: timed out after {limit:?}")));
     tokio::time::timeout(limit, work).await.unwrap_or_else(late)
 }
 
-/// Waits until the new task has come so far.
+/// Waits until the new task reaches the state `wanted`.
 async fn reached(daemon: &Daemon, id: &TaskId, wanted: TaskState, limit: Duration) -> Result<Task, ApiError> {
     let wait = async {
         loop {
@@ -157,7 +165,7 @@ async fn reached(daemon: &Daemon, id: &TaskId, wanted: TaskState, limit: Duratio
             let Some(task) = task
                 .filter(|task| task.desired_state <= TaskState::Running || task.status.state.is_terminal())
             else {
-                return Err(ApiError::conflict("the new task has been stopped meanwhile"));
+                return Err(ApiError::conflict("the new task was stopped during the migration"));
             };
             match task.status.state {
                 state if state.is_terminal() => {

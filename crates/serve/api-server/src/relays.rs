@@ -1,6 +1,7 @@
-//! The output of containers that is on its way to attached clients.
+//! Tracks container output that is still being sent to attached clients.
 //!
-//! Clients such as dockerode take the answer to `wait` as the sign that they have all output. So that answer comes after it.
+//! Clients such as dockerode assume that they have received all output once `wait` returns, so the `wait`
+//! response is delayed until the output is flushed.
 
 use futures_util::StreamExt;
 use gantry_engine::Attachment;
@@ -9,21 +10,21 @@ use std::collections::HashMap;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// So long after a container's end, a client that does not read holds up the answer to `wait`.
+/// How long after a container exits a stalled client can delay the `wait` response.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How many attachments each container has, by its id.
+/// The number of open attachments, by container ID.
 #[derive(Debug, Clone, Default)]
 pub struct Relays(watch::Sender<HashMap<String, usize>>);
 
-/// One attachment. It counts until it is dropped.
+/// A guard that counts one attachment until it is dropped.
 struct Relay {
     relays: Relays,
     container: String,
 }
 
 impl Relays {
-    /// Counts an attachment for as long as its output lives.
+    /// Counts `attachment` as open until its output stream is dropped.
     pub(crate) fn count(&self, container: &str, attachment: Attachment) -> Attachment {
         self.0.send_if_modified(|open| {
             *open.entry(container.to_owned()).or_default() += 1;
@@ -37,8 +38,8 @@ impl Relays {
         Attachment { output: Box::pin(output), ..attachment }
     }
 
-    /// Waits until the clients of a container that ended at this time have been sent everything. Later, an attachment is
-    /// that of a slow client, or it waits for the next start.
+    /// Waits until all output of a container that exited at `ended` has been sent. Attachments that remain
+    /// after `FLUSH_TIMEOUT` either belong to slow clients or are waiting for the next start.
     pub(crate) async fn flushed(&self, container: &str, ended: Timestamp) {
         let rest = FLUSH_TIMEOUT.saturating_sub(Timestamp::now().duration_since(ended).unsigned_abs());
         let mut open = self.0.subscribe();
@@ -81,7 +82,7 @@ mod tests {
             Some(()),
             "that was long ago"
         );
-        // A client that never reads is given up.
+        // The wait times out if a client never reads.
         relays.flushed("b", Timestamp::now()).await;
     }
 }

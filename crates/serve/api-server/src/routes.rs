@@ -1,4 +1,4 @@
-//! The table of endpoints: which handler answers which path. The version prefix was already removed.
+//! The routing table. Paths are matched after the API version prefix has been stripped.
 
 mod alerts;
 mod applications;
@@ -65,7 +65,7 @@ use http::header;
 use serde_json::Value;
 use std::sync::{Arc, LazyLock};
 
-/// All endpoints of one daemon.
+/// Builds the daemon's API router, including the authentication and authorization middleware.
 pub fn router(daemon: Arc<Daemon>) -> Router {
     let routes = table()
         .router

@@ -1,7 +1,7 @@
-//! axum's routing with the types of the handlers erased.
+//! axum routing with type-erased handlers.
 //!
-//! axum wraps each handler in several generic services, and rustc proves again for each of them that the handler's
-//! future is `Send`. For the API's few hundred handlers that was a third of this crate's compile time.
+//! axum wraps each handler in several generic services, and rustc proves for each wrapper that the handler's
+//! future is `Send`. With a few hundred handlers, that took a third of this crate's compile time.
 
 mod endpoint;
 
@@ -37,8 +37,8 @@ impl Routes {
         Self { router: self.router.route(path, methods.0), ..self }
     }
 
-    /// Adds one of Gantry's endpoints. The handler's last argument is the request, and it returns the value of the
-    /// response.
+    /// Adds one of Gantry's endpoints. The handler's last argument is the request, and it returns the value
+    /// of the response.
     pub fn endpoint<E: Endpoint, A>(self, handler: impl EndpointHandler<E, A>) -> Self {
         self.add(
             E::OPERATION,

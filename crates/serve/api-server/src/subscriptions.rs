@@ -1,4 +1,4 @@
-//! The sessions of external schedulers at this manager.
+//! External scheduler sessions on this manager.
 
 use gantry_http_server::ApiError;
 use gantry_planner::offer::Session;
@@ -7,12 +7,12 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::Mutex as Lock;
 
-/// The sessions at this manager, by the names of their schedulers.
+/// The sessions on this manager, keyed by scheduler name.
 #[derive(Debug, Default)]
 pub struct Subscriptions(Mutex<HashMap<String, Weak<Lock<Session>>>>);
 
 impl Subscriptions {
-    /// The session of a scheduler.
+    /// Returns a scheduler's session, or a conflict error if it is not subscribed.
     pub fn get(&self, scheduler: &str) -> Result<Arc<Lock<Session>>, ApiError> {
         let session = self.0.lock().get(scheduler).and_then(Weak::upgrade);
         session.ok_or_else(|| {
@@ -20,7 +20,7 @@ impl Subscriptions {
         })
     }
 
-    /// A new session ends the old one, whose connection may be dead without anybody knowing.
+    /// Registers a session, replacing any previous one, whose connection may have died unnoticed.
     pub fn replace(&self, scheduler: &str, session: &Arc<Lock<Session>>) {
         let mut all = self.0.lock();
         all.retain(|_, session| session.strong_count() > 0);

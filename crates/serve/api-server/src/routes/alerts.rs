@@ -1,11 +1,11 @@
-//! `GET /gantry/alerts` and `GET /gantry/status`: what needs attention on this node and, on managers, in the cluster.
+//! `GET /gantry/alerts` and `GET /gantry/status`: alerts and health of this node and, on managers, of the
+//! cluster.
 
 use crate::daemon::Shared;
 use crate::routing::Routes;
 use gantry_endpoints::monitoring::{Alert, GetStatus, ListAlerts, StatusReport};
 use gantry_http_server::ApiError;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default().endpoint(alerts).endpoint(status)
 }

@@ -13,7 +13,6 @@ use gantry_rbac::{Kind, Verb};
 use gantry_resources::Resource;
 use gantry_resources::application::{Application, ApplicationStatus, SecretKey};
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .endpoint(inspect)
@@ -60,10 +59,10 @@ async fn cancel(
     Ok(())
 }
 
-/// Clients of cluster feature version 0 deploy by themselves, and go on without a lock after a 404. They see no
-/// releases here, so they would remove the secrets that those need.
+/// Rejects clients from cluster feature version 0. They deploy client-side and proceed without a lock after
+/// a 404. Because they cannot see server-side releases, they would remove secrets that those releases need.
 async fn refuse_old_client(LockApplication { name }: LockApplication) -> Result<(), ApiError> {
     Err(ApiError::bad_request(format!(
-        "change application {name}: this client is older than the cluster's leader: upgrade it"
+        "cannot change application {name}: this client is older than the cluster's leader; upgrade the client"
     )))
 }

@@ -16,7 +16,6 @@ use gantry_endpoints::auth::{
 use gantry_rbac::record::{Group, Provider, Role, User};
 use records::{create, inspect, list, remove, update};
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .endpoint(|daemon, _: ListUsers| list::<User>(daemon))

@@ -1,4 +1,4 @@
-//! `GET /gantry/volumes`: the volumes that are bound to nodes, with their users.
+//! `GET /gantry/volumes`: node-bound volumes and the services that use them.
 
 use super::settings::state;
 use crate::daemon::Shared;
@@ -11,7 +11,6 @@ use gantry_planner::volume::service_records;
 use gantry_resources::volume::Volume;
 use std::collections::{BTreeSet, HashMap};
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default().endpoint(list)
 }

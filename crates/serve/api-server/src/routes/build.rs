@@ -1,4 +1,4 @@
-//! The endpoints of builds: BuildKit's protocol, the classic `POST /build`, and the build cache.
+//! Build endpoints: the BuildKit protocol, the classic `POST /build`, and the build cache.
 
 use crate::daemon::{Daemon, Shared};
 use crate::routing::{Routes, post};
@@ -39,7 +39,6 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route("/grpc", post(grpc))
@@ -51,24 +50,24 @@ pub(super) fn routes() -> Routes {
         .raw_endpoint::<BuildFromArchives, _>(build_sent)
 }
 
-/// `POST /grpc`: the client calls the builder.
+/// Handles `POST /grpc`, which carries gRPC calls from the client to the builder.
 async fn grpc(daemon: Shared, principal: Principal, hijack: Hijack) -> Reply {
     let server = daemon.builds.tenants.server(&daemon.builds, principal)?;
     hijack.upgrade("h2c", move |connection| async move { server.serve(connection).await })
 }
 
-/// `POST /session`: the builder calls the client.
+/// Handles `POST /session`, which carries gRPC calls from the builder to the client.
 async fn session(daemon: Shared, principal: Principal, headers: HeaderMap, hijack: Hijack) -> Reply {
     let (server, offer) =
         (daemon.builds.tenants.server(&daemon.builds, principal)?, SessionHandshake::read(&headers));
     hijack.upgrade("h2c", move |connection| async move {
         if let Err(error) = server.sessions().serve(connection, offer).await {
-            tracing::debug!(error = gantry_model::error::chain(&error), "a build's session ended");
+            tracing::debug!(error = gantry_model::error::chain(&error), "build session closed");
         }
     })
 }
 
-/// `POST /build`. Clients that ask for version 2 read BuildKit's status messages; others read lines of text.
+/// Handles `POST /build`. Streams BuildKit status messages for `version=2`, and lines of text otherwise.
 async fn build(daemon: Shared, principal: Principal, call: RequestContext, request: Request) -> Reply {
     let order = BuildParams::read(&call, request.headers())?;
     let remote = call.query.text("remote").filter(|remote| !remote.is_empty());
@@ -90,15 +89,17 @@ async fn build(daemon: Shared, principal: Principal, call: RequestContext, reque
     .await
 }
 
-/// `POST /build/cancel`: Ctrl-C of a client that has asked for version 2. A build that is over or of another tenant is no error.
+/// Handles `POST /build/cancel`, which `version=2` clients send on Ctrl-C. Does nothing if the build has
+/// finished or belongs to another tenant.
 async fn cancel(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let id = call.query.text("id").filter(|id| !id.is_empty());
-    let id = id.ok_or_else(|| ApiError::bad_request("cancel a build: the parameter id is missing"))?;
+    let id =
+        id.ok_or_else(|| ApiError::bad_request("cannot cancel the build: the parameter id is missing"))?;
     daemon.builds.tenants.server(&daemon.builds, principal)?.cancel(id);
     Ok(Response::default())
 }
 
-/// Gives the body to the build that waits for it, and answers when that has read it.
+/// Passes the uploaded context to the waiting build, and responds once the build has read it.
 async fn upload(server: &Server<Backend>, id: &str, body: Body) -> Reply {
     let read = CancellationToken::new();
     let reading = read.clone().drop_guard();
@@ -106,15 +107,13 @@ async fn upload(server: &Server<Backend>, id: &str, body: Body) -> Reply {
         let _ = &reading;
     });
     if !server.upload(id, Box::new(body::reader(Body::from_stream(body)))).await {
-        return Err(ApiError::not_found(format!(
-            "take the context of build {id:?}: no such build waits for one"
-        )));
+        return Err(ApiError::not_found(format!("no build with ID {id:?} is waiting for a context upload")));
     }
     read.cancelled().await;
     Ok(Response::default())
 }
 
-/// An entry of the parameter `outputs`.
+/// An entry in the `outputs` query parameter.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Output {
@@ -132,7 +131,8 @@ fn build_as_buildkit(
     if order.network.is_some() {
         let mode = text("networkmode").unwrap_or_default();
         return Err(ApiError::bad_request(format!(
-            "build with network mode {mode:?}: version 2 takes default, host and none; version 1 takes any network"
+            "unsupported network mode {mode:?}: builder version 2 supports default, host and none; version \
+             1 supports any network"
         )));
     }
     server.backend().log_in(order.logins);
@@ -192,13 +192,13 @@ async fn build_sent(daemon: Shared, principal: Principal, request: Request) -> R
     follow(Arc::clone(&daemon), principal, local::read_request(request.into_body()).await?).await
 }
 
-/// Answers with the news of a build. It ends when its client goes.
+/// Runs a build and streams its progress. The build is canceled if the client disconnects.
 async fn follow(daemon: Arc<Daemon>, principal: Principal, order: (BuildBody, Source)) -> Reply {
     let (sender, receiver) = unbounded_channel();
     let work = carried(async move { local::build(&daemon.builds, &principal, order, sender).await });
     let work = AbortOnDropHandle::new(gantry_task::spawn(work));
     let mut news = UnboundedReceiverStream::new(receiver);
-    // Without any news, the order itself was wrong.
+    // No progress event at all means that the request itself was invalid.
     let Some(first) = news.next().await else {
         return match work.await {
             // Clients take a 404 without a kind to mean that this endpoint does not exist.
@@ -246,7 +246,7 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
     stream::json(&json!({ "CachesDeleted": (!ids.is_empty()).then_some(ids), "SpaceReclaimed": bytes }))
 }
 
-/// The build cache in `/system/df`.
+/// Returns the build cache entries for `/system/df`.
 pub(super) async fn usage(daemon: &Daemon) -> Result<Vec<Value>, ApiError> {
     let parts = daemon
         .builds

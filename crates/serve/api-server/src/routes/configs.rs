@@ -12,7 +12,6 @@ use gantry_rbac::{Kind, Verb};
 use http::StatusCode;
 use serde_json::json;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route("/configs", get(list))
@@ -21,7 +20,7 @@ pub(super) fn routes() -> Routes {
         .route("/configs/{id}/update", post(update))
 }
 
-/// The filters for lists of configs.
+/// The filters that `GET /configs` accepts.
 const FILTERS: [&str; 4] = ["id", "label", "name", "names"];
 
 async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
@@ -41,7 +40,7 @@ fn matches(filters: &Filters, config: &Config) -> bool {
         && filters.labels(&config.spec.labels)
 }
 
-/// A config for the API. Its data is not secret, so it stays.
+/// Returns a config's API representation, which includes its data because that is not secret.
 fn public(config: &Config) -> Config {
     config.clone()
 }

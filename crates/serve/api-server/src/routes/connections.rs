@@ -1,6 +1,6 @@
-//! `GET /gantry/connections`: with whom the containers of this node talk.
+//! `GET /gantry/connections`: the TCP peers of this node's containers.
 //!
-//! The kernel's tables of sockets tell it. Connections that have just ended stay there for a minute.
+//! The data comes from the kernel's socket tables, which keep closed connections for a minute.
 
 use crate::daemon::Shared;
 use crate::routing::Routes;
@@ -10,7 +10,6 @@ use gantry_model::container::ContainerStatus;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The endpoint.
 pub(super) fn routes() -> Routes {
     Routes::default().endpoint(connections)
 }
@@ -35,12 +34,13 @@ async fn connections(daemon: Shared, _: ListConnections) -> Result<Vec<Container
             .filter(|one| one.connections != Connections::default())
             .collect::<Vec<_>>()
     });
-    let callers =
-        read.await.map_err(|error| ApiError::internal(format!("read the tables of sockets: {error}")))?;
+    let callers = read
+        .await
+        .map_err(|error| ApiError::internal(format!("failed to read the socket tables: {error}")))?;
     Ok(callers)
 }
 
-/// The connections in the tables of sockets. Others have opened those at whose local port somebody listens.
+/// Parses the kernel's TCP socket tables. A connection is inbound if its local port has a listener.
 fn parse_connections(tables: &str) -> Connections {
     const TCP_LISTEN: &str = "0A";
     let mut listening = BTreeSet::new();
@@ -73,7 +73,7 @@ fn count(ends: impl Iterator<Item = (IpAddr, u16)>) -> Vec<ConnectionCount> {
     counts.into_iter().map(|((address, port), count)| ConnectionCount { address, port, count }).collect()
 }
 
-/// `0100007F:1F90`: groups of four bytes in the machine's order, then the port.
+/// Parses an address such as `0100007F:1F90`: four-byte groups in native byte order, followed by the port.
 fn socket(text: &str) -> Option<(IpAddr, u16)> {
     let (address, port) = text.split_once(':')?;
     let port = u16::from_str_radix(port, 16).ok()?;

@@ -1,4 +1,5 @@
-//! The endpoints below `/containers`: list, inspect and create. The modules below contain the others.
+//! The `/containers` endpoints for listing, inspecting and creating containers. Submodules implement the
+//! rest.
 
 mod archive;
 mod attach;
@@ -29,10 +30,10 @@ use std::collections::BTreeSet;
 pub(super) use lifecycle::size as lifecycle_size;
 pub(super) use view::{STORAGE_DRIVER, summary};
 
-/// The longest stop timeout, in seconds, that `operate` may set. A longer one could keep others from stopping a container.
+/// The maximum stop timeout in seconds that the `operate` permission may set. A longer one could prevent
+/// other users from stopping the container.
 const MAX_OPERATOR_STOP_TIMEOUT: i64 = 600;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route("/containers/json", get(list))
@@ -64,7 +65,7 @@ pub(super) fn routes() -> Routes {
 
 async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let mut filters = call.query.filters()?;
-    // Old clients send these as parameters of their own.
+    // Old clients send these filters as separate query parameters.
     for name in ["before", "since"] {
         if let Some(value) = call.query.text(name) {
             filters.add(name, value);
@@ -88,11 +89,15 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
             item.host_config.annotations.clear();
         }
         if call.query.flag("size") {
-            // One container that has gone, or whose files can't be counted, must not fail the list.
+            // A container that was just removed or cannot be measured must not fail the whole list.
             match daemon.engine.containers.size(container.id.as_str()).await {
                 Ok(size) => (item.size_rw, item.size_root_fs) = (Some(size.rw), Some(size.root_fs)),
                 Err(error) => {
-                    tracing::warn!(container = container.name, error = error.full_message(), "count its size")
+                    tracing::warn!(
+                        container = container.name,
+                        error = error.full_message(),
+                        "failed to compute the container size"
+                    )
                 }
             }
         }
@@ -115,8 +120,10 @@ async fn inspect(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -
     stream::json(&answer)
 }
 
-/// `docker inspect CONTAINER/ALIAS`: a link is one more name of the container to which it leads. It exists for those who see
-/// both. A refusal would stop the client, which also asks here before it looks for an image such as `team/app`.
+/// Handles `docker inspect CONTAINER/ALIAS` by inspecting the linked container.
+///
+/// Returns 404 unless the caller can see both containers. A 403 would make the client give up, because it
+/// tries this route before looking for an image such as `team/app`.
 async fn inspect_link(
     daemon: Shared,
     principal: Principal,
@@ -150,7 +157,7 @@ async fn create(
     if !body.host_config.cgroup.is_empty() {
         warnings.push("Cgroup has no effect: use CgroupParent".to_owned());
     }
-    // Since API 1.44, `ro` also applies to the mounts below.
+    // Since API 1.44, `ro` also applies to submounts.
     let read_only = if call.since(44) { ReadOnlyDepth::All } else { ReadOnlyDepth::Top };
     let endpoints = body.networking_config.endpoints_config.into_iter();
     let read = |(network, settings): (String, Option<EndpointSettings>)| {
@@ -172,8 +179,8 @@ async fn create(
     stream::with_status(StatusCode::CREATED, &answer)
 }
 
-/// Warns of volumes that services have on another node. A backup script would otherwise archive an empty one. Only a
-/// manager knows them.
+/// Returns a warning for each requested volume that services use on another node. Without it, a backup script
+/// would silently archive an empty volume. Only managers have this information.
 fn volumes_elsewhere(daemon: &Daemon, principal: &Principal, request: &CreateRequest) -> Vec<String> {
     let names = request.spec.mounts.iter().filter_map(|mount| match &mount.source {
         MountSource::Volume { name, .. } => Some(name),
@@ -185,13 +192,16 @@ fn volumes_elsewhere(daemon: &Daemon, principal: &Principal, request: &CreateReq
         let node = state.node(&bound.spec.node_id).filter(|node| node.id != daemon.cluster.info().node_id)?;
         let host = &node.description.hostname;
         Some(format!(
-            "services have the volume {name} on node {host}. This container gets another volume of that name. To use theirs, run it with `gantry --node {host}`"
+            "services use volume {name} on node {host}, but this container gets a separate local volume \
+             with the same name. To use the services' volume, run the container with `gantry --node \
+             {host}`"
         ))
     };
     names.filter_map(warning).collect()
 }
 
-/// A container that names its networks only as endpoints is in these alone, unless it has links. The default network would lead out of an internal one.
+/// Keeps a container off the default network if it specifies its networks only as endpoints and has no links.
+/// The default network would give it a route out of an internal network.
 fn choose_network(body: &mut CreateBody) {
     let (mode, endpoints) = (&mut body.host_config.network_mode, &body.networking_config.endpoints_config);
     let is_mode =
@@ -205,7 +215,7 @@ fn choose_network(body: &mut CreateBody) {
     }
 }
 
-/// Gives fields the meaning that they had in older versions of the API.
+/// Applies the defaults and restrictions of older API versions.
 fn for_older_clients(daemon: &Daemon, call: &RequestContext, body: &mut CreateBody) -> Result<(), ApiError> {
     if !call.since(44) && body.networking_config.endpoints_config.len() > 1 {
         return Err(ApiError::bad_request("Container cannot be created with multiple network endpoints"));
@@ -237,7 +247,7 @@ async fn rename(daemon: Shared, principal: Principal, PinnedId(id): PinnedId, ca
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-/// Body of an update: the limits and, if they should change, the restart policy and the time to end.
+/// The body of a container update: resource limits, and optionally the restart policy and stop timeout.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, remote = "Self")]
 pub(super) struct UpdateBody {
@@ -245,7 +255,7 @@ pub(super) struct UpdateBody {
     resources: Resources,
     #[serde(rename = "RestartPolicy")]
     restart_policy: Option<RestartPolicy>,
-    /// Seconds. A negative number means that it is never killed.
+    /// The stop timeout in seconds. A negative value means that the container is never killed.
     #[serde(rename = "GantryStopTimeout")]
     stop_timeout: Option<i64>,
 }
@@ -260,7 +270,7 @@ async fn update(
     JsonWithWarnings(mut body, ignored): JsonWithWarnings<UpdateBody>,
 ) -> Reply {
     if !call.since(40) {
-        // At that version, an update could not change this limit.
+        // Before API 1.40, an update could not change the PID limit.
         body.resources.pids_limit = None;
     }
     let container = daemon.engine.containers.get(&reference)?;
@@ -281,10 +291,11 @@ async fn update(
         principal.require(&Operation::named(Verb::Use, Kind::Privileged, "priority"))?;
     }
     if !principal.is_unlimited() && body.resources != Default::default() {
-        // Quotas count what the service's spec says.
+        // Quotas are computed from the service spec, so a direct update would bypass them.
         if let Some(service) = container.spec.program.labels.get(gantry_executor::LABEL_SERVICE_NAME) {
             return Err(ApiError::denied(format!(
-                "update the resources of container {}: it belongs to service {service}. Use `gantry service update {service}`",
+                "cannot update the resources of container {}: it belongs to service {service}; use `gantry \
+                 service update {service}`",
                 container.name
             )));
         }
@@ -300,7 +311,8 @@ async fn update(
 
 async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let filters = call.query.filters()?.only(&["until", "label", "label!"])?;
-    // A task's container that has not started yet is about to, for example when its predecessor has stopped.
+    // Spare task containers that have not started yet. They may be waiting, for example for their predecessor
+    // to stop.
     let ended_tasks: BTreeSet<String> = daemon
         .engine
         .containers

@@ -12,7 +12,6 @@ use gantry_http_server::peer::Client;
 use gantry_http_server::{ApiError, Hijack, Reply};
 use gantry_rbac::Identity;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default().endpoint(link).raw_endpoint::<ConnectToDashboard, _>(connect).endpoint(end)
 }
@@ -27,7 +26,8 @@ async fn link(
     Ok(DashboardLink { token: daemon.dashboard.access.link(&principal, &client)? })
 }
 
-/// The connection has no rights: each request on it needs a session. Its guesses count as the client's.
+/// Serves the dashboard over the hijacked connection. The connection grants no permissions, so each request
+/// needs a session. Failed logins count against the API client's rate limit.
 async fn connect(axum::extract::State(daemon): Shared, principal: Principal, hijack: Hijack) -> Reply {
     if matches!(principal.identity, Identity::Socket(_)) {
         return Err(gantry_dashboard::closed_to_sockets());

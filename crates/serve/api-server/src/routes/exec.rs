@@ -1,4 +1,4 @@
-//! The endpoints `/exec` and `/containers/{id}/exec`: further processes in running containers.
+//! The `/exec` and `/containers/{id}/exec` endpoints, which run additional processes in running containers.
 
 use super::containers::lifecycle_size;
 use crate::daemon::Shared;
@@ -18,7 +18,6 @@ use gantry_rbac::{Kind, Operation, Verb};
 use http::{HeaderMap, StatusCode};
 use rustix::process::{Pid, Signal, kill_process};
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route("/containers/{id}/exec", post(create))
@@ -74,8 +73,8 @@ async fn start(
         ExecStart::Attached { console_size }
     };
     let started = match daemon.engine.processes.start(&Processes::parse_id(&id)?, how).await {
-        // Compose starts an exec by attaching to it, and then once more. It takes an error for a failure of the
-        // command. Docker's answer is the output that says so.
+        // Compose starts an exec by attaching and then starts it again, and treats an error status as a
+        // command failure. Like Docker, report the conflict in the output stream instead.
         Err(gantry_engine::Error::Conflict(refusal @ Conflict::ExecStarted { .. }))
             if !body.detach && !takes_over =>
         {
@@ -96,7 +95,7 @@ async fn start(
     }
 }
 
-/// Starts an exec whose stdio are the frames of a WebSocket, for web pages with a terminal.
+/// Starts an exec with its stdio attached to a WebSocket, for browser-based terminals.
 async fn terminal(
     daemon: Shared,
     Params(OpenTerminal { id, h, w }): Params<OpenTerminal>,
@@ -108,7 +107,7 @@ async fn terminal(
     let id = Processes::parse_id(&id)?;
     let started = daemon.engine.processes.start(&id, ExecStart::Attached { console_size }).await?;
     let attachment = started.ok_or_else(|| ApiError::internal("the exec was started without its stdio"))?;
-    // A page that is closed takes its shell along, with all that runs in it.
+    // Closing the page terminates the shell and all its descendants.
     let hang_up = async move {
         if let Ok(exec) = daemon.engine.processes.get(&id)
             && exec.running
@@ -119,7 +118,7 @@ async fn terminal(
     hijack.respond_websocket_then(&handshake, attachment, InputEnd::Detach, hang_up)
 }
 
-/// Tells a process and all below it that their terminal is gone, the lowest first.
+/// Sends `SIGHUP` to a process and all its descendants, children first.
 fn hang_up(pid: i32) {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     for thread in threads {
@@ -127,7 +126,7 @@ fn hang_up(pid: i32) {
         children.split_whitespace().filter_map(|child| child.parse().ok()).for_each(hang_up);
     }
     if let Some(pid) = Pid::from_raw(pid) {
-        // It may have ended meanwhile.
+        // The process may have already exited.
         let _ended = kill_process(pid, Signal::HUP);
     }
 }

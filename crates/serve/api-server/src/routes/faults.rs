@@ -1,4 +1,4 @@
-//! The endpoints below `/gantry/faults`, and those below `/gantry/injections`, which managers call on each node.
+//! The `/gantry/faults` endpoints, and the `/gantry/injections` endpoints that managers call on each node.
 
 mod operations;
 
@@ -22,10 +22,9 @@ use http::StatusCode;
 use jiff::SignedDuration;
 use operations::OnNameConflict;
 
-/// The filters for lists of faults.
+/// The filters that the fault list accepts.
 const FILTERS: [&str; 3] = ["label", "name", "state"];
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .endpoint(list)
@@ -93,11 +92,12 @@ async fn active_injections(daemon: Shared, _: ListInjections) -> Result<ActiveIn
 }
 
 async fn reconcile(daemon: Shared, Json(orders): Json<InjectionRequest>) -> Reply {
-    // A leader that gives up waiting must not leave them half done.
+    // Spawn a task, so that a leader that disconnects cannot leave the injections half applied.
     let obeyed =
         gantry_task::spawn(injections::reconcile(std::sync::Arc::clone(&daemon.faults), orders)).await;
     stream::json(
-        &obeyed.map_err(|error| ApiError::internal(format!("carry out the orders of faults: {error}")))?,
+        &obeyed
+            .map_err(|error| ApiError::internal(format!("failed to apply the fault injections: {error}")))?,
     )
 }
 
@@ -118,9 +118,9 @@ async fn stop_here(daemon: Shared, StopInjections { fault }: StopInjections) -> 
 
 async fn record(daemon: Shared, Path(fault): Path<String>) -> Reply {
     let record = daemon.faults.injections.record(&id(&fault)?);
-    stream::json(
-        &record.map_err(|error| ApiError::internal(format!("read the record of fault {fault}: {error}")))?,
-    )
+    stream::json(&record.map_err(|error| {
+        ApiError::internal(format!("failed to read the record of fault {fault}: {error}"))
+    })?)
 }
 
 async fn forget(
@@ -128,7 +128,8 @@ async fn forget(
     RemoveInjectionRecord { id: fault }: RemoveInjectionRecord,
 ) -> Result<(), ApiError> {
     let removed = daemon.faults.injections.forget(&id(&fault)?).await;
-    removed.map_err(|error| ApiError::internal(format!("remove the record of fault {fault}: {error}")))
+    removed
+        .map_err(|error| ApiError::internal(format!("failed to remove the record of fault {fault}: {error}")))
 }
 
 fn id(text: &str) -> Result<ResourceId, ApiError> {

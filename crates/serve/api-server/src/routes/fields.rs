@@ -1,5 +1,5 @@
-//! No field is ignored silently: the list of fields has a verdict for each key that a request's type reads,
-//! and the parsers must follow it.
+//! Tests that no request field is silently ignored. `tests/api/fields.txt` has a verdict for every key that a
+//! request type reads, and the parsers must agree with it.
 
 #[path = "../../tests/api/list.rs"]
 mod list;
@@ -25,8 +25,8 @@ use serde::{Deserialize, Serialize};
 
 const DOCUMENT: &str = include_str!("../../../../../docs/docker-compatibility.md");
 
-/// Checks the list's lines about a request against the type of its body, and all keys of the type against the
-/// list.
+/// Checks the field list's rows for `request` against the body type, and checks that every key of the type is
+/// listed.
 fn check<T: DeserializeOwned + Serialize>(request: &str, keys: Vec<String>) {
     let rows = list::about(request);
     for row in &rows {
@@ -94,7 +94,7 @@ fn each_field_of_networks_volumes_and_credentials_has_a_verdict() {
 #[test]
 fn each_field_of_the_cluster_has_a_verdict() {
     let mut keys = fields(InitBody::deserialize);
-    // The specification is the same as in an update.
+    // The spec is covered by `POST /swarm/update`.
     keys.retain(|key| !key.starts_with("Spec."));
     check::<InitBody>("POST /swarm/init", keys);
     check::<JoinBody>("POST /swarm/join", fields(JoinBody::deserialize));

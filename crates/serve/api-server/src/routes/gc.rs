@@ -8,7 +8,6 @@ use gantry_http_server::ApiError;
 use gantry_model::error::chain;
 use std::sync::Arc;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default().endpoint(forecast).endpoint(collect)
 }

@@ -1,5 +1,6 @@
-//! `GET /gantry/history`: what this node, one of its containers or all containers of a service here have used. Parameters:
-//! `container`, `service` or `volume` (its size), and `span=hour|day|now`.
+//! `GET /gantry/history`: resource usage history of this node, a container, or a service's local containers.
+//!
+//! The parameters are `container`, `service` or `volume` (for its size), and `span=hour|day|now`.
 
 use crate::daemon::Shared;
 use crate::routing::Routes;
@@ -7,7 +8,6 @@ use gantry_endpoints::monitoring::{Charts, GetUsageHistory};
 use gantry_http_server::ApiError;
 use gantry_monitoring::history::{Subject, TimeRange};
 
-/// The endpoint.
 pub(super) fn routes() -> Routes {
     Routes::default().endpoint(history)
 }

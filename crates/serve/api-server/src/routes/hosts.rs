@@ -1,4 +1,4 @@
-//! `GET /gantry/hosts`: the host names for which the front door answers, as the managers know them.
+//! `GET /gantry/hosts`: the HTTP ingress routes, according to the managers' state.
 
 use crate::daemon::Shared;
 use crate::routing::Routes;
@@ -13,16 +13,15 @@ use gantry_planner::assignment::http_ingress_services;
 use gantry_resources::certificate::Certificate;
 use gantry_router::labels::{self, NamedMiddlewares};
 
-/// The endpoint.
 pub(super) fn routes() -> Routes {
     Routes::default().endpoint(list)
 }
 
-/// What the last task of a service without tasks has complained about.
+/// Returns the latest task error of a service that has no running tasks.
 fn why_no_task(state: &State, service: &HttpIngressService) -> Option<String> {
     let all = state.tasks_of_service(&service.id).filter(|task| !task.status.err.is_empty());
     let last = all.max_by_key(|task| task.created_at).filter(|_| service.tasks.is_empty())?;
-    Some(format!("no task runs: {}", last.status.err))
+    Some(format!("no running tasks: {}", last.status.err))
 }
 
 async fn list(daemon: Shared, principal: Principal, _: ListRoutes) -> Result<Vec<IngressRoute>, ApiError> {

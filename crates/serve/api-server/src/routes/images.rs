@@ -1,8 +1,8 @@
-//! The endpoints below `/images`: list, inspect, history, tag, delete, prune. A separate file contains the
-//! transfers.
+//! The `/images` endpoints for list, inspect, history, tag, delete and prune. Transfers are in the `transfer`
+//! module.
 //!
-//! Image names contain slashes. So one route matches everything below `/images/`, and looks at the end of the
-//! path.
+//! Because image names contain slashes, a single route matches everything under `/images/` and dispatches on
+//! the last path segment.
 
 mod artifact;
 pub(super) mod filter;
@@ -34,7 +34,6 @@ use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route("/images/json", get(list))
@@ -75,7 +74,7 @@ async fn by_name(
     }
 }
 
-/// Runs work on the image store in a thread that may block.
+/// Runs an image store operation on a blocking thread.
 async fn blocking<T: Send + 'static>(
     daemon: &Daemon,
     operation: impl FnOnce(&Arc<Store>) -> Result<T, gantry_images::Error> + Send + 'static,
@@ -83,7 +82,7 @@ async fn blocking<T: Send + 'static>(
     let images = Arc::clone(&daemon.images);
     match gantry_task::spawn_blocking(move || operation(&images)).await {
         Ok(result) => Ok(result?),
-        Err(error) => Err(ApiError::internal(format!("work on the image store: {error}"))),
+        Err(error) => Err(ApiError::internal(format!("image store operation failed: {error}"))),
     }
 }
 
@@ -103,7 +102,7 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
     // Intermediate images are listed only on request.
     found.retain(|image| all || !image.repo_tags.is_empty() || !parents.contains(&image.id));
     let has_manifests = call.since(47) && call.query.flag("manifests");
-    // One line stands for all platforms.
+    // A multi-platform image is listed only once.
     found.retain(|image| all && !has_manifests || !image.is_other);
     let count = call.query.flag("shared-size") || call.query.flag("containers");
     let mut answer: Vec<ImageSummary> =
@@ -120,7 +119,7 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
     stream::json(&answer)
 }
 
-/// An entry of a list.
+/// Builds an image list entry.
 fn summary(
     daemon: &Daemon,
     image: &gantry_images::Summary,
@@ -144,7 +143,7 @@ fn summary(
     }
 }
 
-/// All images and the total size of their layers, for `/system/df`.
+/// Returns all images and the total size of their layers, for `/system/df`.
 pub(super) async fn usage(
     daemon: &Daemon,
     call: &RequestContext,
@@ -200,11 +199,10 @@ fn view(image: &Image, call: &RequestContext) -> ImageInspect {
     }
 }
 
-/// A run configuration with the fields that clients expect, even if they are not set. Before API 1.50 these
-/// are all fields of a container.
+/// Returns the image's run configuration, with defaults for the unset fields that clients expect. Before API
+/// 1.50, that includes all container config fields.
 fn whole_config(image: &Image, portable: bool) -> serde_json::Value {
-    // Fields that the typed configuration does not know must be shown too. So this starts with the original
-    // document, without the known fields.
+    // Start from the raw document to preserve unknown fields, then overwrite the known ones.
     let document: serde_json::Value = serde_json::from_slice(&image.config_raw).unwrap_or_default();
     let mut config =
         document.get("config").and_then(|config| config.as_object()).cloned().unwrap_or_default();
@@ -253,11 +251,11 @@ async fn tag(daemon: &Daemon, principal: &Principal, name: &str, call: &RequestC
     stream::empty(StatusCode::CREATED)
 }
 
-/// A reference from the parameters `repo` and `tag`. The tag may be a part of `repo`.
+/// Builds a reference from the parameters `repo` and `tag`. The tag may also be included in `repo`.
 fn target(repo: &str, tag: Option<&str>) -> Result<Reference, ApiError> {
     let bad = |error: gantry_model::reference::InvalidReference| ApiError::bad_request(error.to_string());
     let reference = Reference::parse(repo).map_err(bad)?;
-    // `sha256:NAME` would look like an image id.
+    // `sha256:NAME` would look like an image ID.
     if matches!(reference.familiar_name().as_str(), "sha256" | "sha384" | "sha512") {
         return Err(ApiError::bad_request(
             "refusing to create an ambiguous tag using digest algorithm as name",
@@ -292,14 +290,15 @@ async fn remove(daemon: &Daemon, principal: &Principal, name: &str, call: &Reque
     stream::json(&removed.into_iter().map(deleted).collect::<Vec<_>>())
 }
 
-/// Refuses to remove a tag that a service refers to, or the last name of an image that one needs.
+/// Rejects the removal of a tag that a service references, or of the last name of an image that a service
+/// needs.
 async fn check_unneeded(daemon: &Daemon, principal: &Principal, name: &str) -> Result<(), ApiError> {
     let Ok(image) = daemon.images.get(name) else { return Ok(()) };
     let tag = Reference::parse(name).ok().map(|name| name.with_default_tag().familiar());
     let lost: BTreeSet<String> =
         match tag.filter(|tag| image.repo_tags.len() > 1 && image.repo_tags.contains(tag)) {
             Some(tag) => [tag].into(),
-            // The store refuses this, with Docker's message.
+            // Let the store reject the removal with Docker's message.
             None if !daemon.engine.containers.users_of_image(&image.id).is_empty() => return Ok(()),
             None => image.names().collect(),
         };
@@ -314,7 +313,7 @@ async fn check_unneeded(daemon: &Daemon, principal: &Principal, name: &str) -> R
     }
 }
 
-/// Containers that use an image.
+/// Returns the containers that use an image.
 fn users(engine: &gantry_engine::Engine, id: &ImageId) -> Vec<ContainerUse> {
     let ids = engine.containers.users_of_image(id).into_iter();
     ids.map(|id| {
@@ -342,7 +341,7 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
     let needed =
         daemon.cluster.users_of(&asked).await.map_err(|error| unknown_users("prune images", &error))?;
     let pruned = blocking(&daemon, move |images| {
-        // An image or a tag that has appeared since the question may be that of a deployment in progress.
+        // An image or tag that appeared after the cluster was queried may belong to a deployment in progress.
         let is_unneeded =
             |image: &Image| image.names().all(|name| asked.contains(&name) && !needed.contains_key(&name));
         let fits = |image: &Image| {
@@ -366,7 +365,7 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
     })
 }
 
-/// Removes names of images that containers use, unless a container was created by that name.
+/// Removes redundant tags from images that are in use, keeping the tags that containers were created from.
 fn untag_spare(
     images: &Arc<Store>,
     engine: &gantry_engine::Engine,
@@ -390,8 +389,8 @@ fn untag_spare(
     Ok(removed)
 }
 
-/// The names that no container needs. One name always stays: if containers were created by the image's id, it
-/// is the last one.
+/// Returns the tags that no container needs. If all containers were created by image ID, the last tag is kept
+/// so that one always remains.
 fn spare(mut names: Vec<String>, needed: &BTreeSet<String>) -> Vec<String> {
     names.sort_unstable();
     let last = names.last().cloned();
@@ -400,8 +399,8 @@ fn spare(mut names: Vec<String>, needed: &BTreeSet<String>) -> Vec<String> {
     names
 }
 
-/// The images before a removal. Events identify an image by its id, which cannot be looked up afterwards.
-/// Layers have none.
+/// Image IDs and names captured before a removal. Events need the image ID, which cannot be looked up
+/// afterward. Removed layers produce no events.
 struct ImageSnapshot {
     ids: BTreeSet<String>,
     names: BTreeMap<String, String>,
@@ -422,7 +421,7 @@ impl ImageSnapshot {
     fn publish(&self, daemon: &Daemon, removed: &[Removed]) {
         for item in removed {
             match item {
-                // If the name is newer than this list, it stands for the id.
+                // Fall back to the name if it was added after the snapshot.
                 Removed::Untagged(name) => {
                     publish(daemon, "untag", self.names.get(name).unwrap_or(name), name)
                 }
@@ -434,7 +433,7 @@ impl ImageSnapshot {
 }
 
 fn publish(daemon: &Daemon, action: &str, id: &str, name: &str) {
-    // Subscribers may ask for images with a label. One that was removed has none any more.
+    // Include the labels so that subscribers can filter on them. A removed image no longer has any.
     let labels = daemon
         .images
         .get(id)

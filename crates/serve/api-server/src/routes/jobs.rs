@@ -1,4 +1,5 @@
-//! The endpoints below `/gantry/jobs`. A job is created and changed as the service that it is.
+//! The `/gantry/jobs` endpoints. Jobs are services, so they are created and updated through the service
+//! endpoints.
 
 use super::tasks::log_stream;
 use crate::daemon::Shared;
@@ -24,12 +25,11 @@ use jiff::Timestamp;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// The filters for lists of jobs.
+/// The filters that the job list accepts.
 const FILTERS: [&str; 5] = ["id", "label", "name", "state", "trouble"];
-/// How many coming times are listed: unless the client says otherwise, and at most.
+/// The default and maximum number of upcoming run times in a response.
 const UPCOMING_LIMITS: (usize, usize) = (10, 1000);
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .raw_endpoint::<ListJobs, _>(list)
@@ -61,7 +61,7 @@ async fn list(daemon: Shared, principal: Principal, Params(ListJobs { filters })
         return stream::json(&Vec::<Job>::new());
     }
     let (state, now) = (daemon.cluster.state().await?, daemon.cluster.now());
-    // There may be a hundred thousand.
+    // Use a blocking thread, because there may be 100,000 jobs.
     let listed = gantry_task::spawn_blocking(move || {
         let services = state.services().iter().filter(|service| {
             filters.prefix("id", service.id.as_str())
@@ -75,7 +75,7 @@ async fn list(daemon: Shared, principal: Principal, Params(ListJobs { filters })
         });
         stream::json(&jobs.collect::<Vec<Job>>())
     });
-    listed.await.map_err(|error| ApiError::internal(format!("list the jobs: {error}")))?
+    listed.await.map_err(|error| ApiError::internal(format!("failed to list jobs: {error}")))?
 }
 
 async fn inspect(daemon: Shared, PinnedId(id): PinnedId, _: InspectJob) -> Result<Job, ApiError> {
@@ -97,7 +97,7 @@ async fn remove(
     if let Some(other) = job::followers(&state, name).first().filter(|_| !force) {
         let other = &other.spec.name;
         return Err(ApiError::conflict(format!(
-            "job {other} follows job {name}: remove or change it first, or use force"
+            "job {other} depends on job {name}: remove or update the dependent job first, or use force"
         )));
     }
     daemon.cluster.remove_service(service.id.as_str()).await?;
@@ -133,13 +133,13 @@ async fn apply_action(
     };
     let runs = daemon.cluster.ask_job(&id, action, allowed).await?;
     let state = daemon.cluster.known_state().unwrap_or_default();
-    // Whoever may operate a job needs the number of its new run.
+    // A caller who may operate the job needs the new run's number, even without read permission.
     let is_shown = |run: &&Arc<Run>| run.job_id.as_str() == id || sees_run(&principal, &state, run);
     Ok(shown(&state, runs.iter().filter_map(|id| state.run(id)).filter(is_shown)))
 }
 
-/// Requires `operate` for each job whose failed run would be repeated, and returns their ids. Followers may belong to
-/// other teams.
+/// Requires `operate` on each job whose failed run would be retried, and returns the job IDs. Dependent jobs
+/// may belong to other teams.
 fn admit_repeat(
     principal: &Principal,
     state: &State,
@@ -178,7 +178,7 @@ async fn next(
     )
 }
 
-/// The times of a schedule that no job has yet.
+/// Returns the upcoming times of a schedule without creating a job.
 async fn try_schedule(daemon: Shared, request: PreviewSchedule) -> Result<Vec<UpcomingTime>, ApiError> {
     let now = daemon.cluster.now();
     let zone = schedule::zone(request.zone.as_deref().unwrap_or("UTC"))
@@ -223,7 +223,7 @@ async fn history(
     Ok(runs.take(limit.unwrap_or(usize::MAX)).collect())
 }
 
-/// Finds a run by its job, and its number or `last`.
+/// Looks up a job's run by number, or the latest run for `last`.
 fn find_run(state: &State, id: &str, run: &str) -> Result<(Arc<Service>, Arc<Run>), ApiError> {
     let number = (run != "last").then(|| run.parse()).transpose();
     let number = number
@@ -278,9 +278,9 @@ async fn logs(
     Ok(shape.respond(messages, &call))
 }
 
-/// Puts shard, attempt and node before each line, unless the run has only this attempt.
+/// Prefixes each log line with its shard, attempt and node, unless the run has a single attempt.
 fn named(messages: LogMessages, cluster: Cluster, run: RunId) -> LogMessages {
-    // Each task's name, and the task whose line is not whole yet.
+    // The stream state caches each task's prefix and tracks which task has an unterminated line.
     let start = (messages, cluster, run, HashMap::new(), None);
     Box::pin(unfold(start, |(mut messages, cluster, run, mut names, mut open)| async move {
         let mut next = messages.next().await?;

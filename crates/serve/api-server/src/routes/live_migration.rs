@@ -1,5 +1,5 @@
-//! Moves of running tasks (docs/handover.md). `POST /gantry/tasks/{id}/move` asks a manager for one. That manager uses the
-//! endpoints below `/gantry/moves` of the two nodes.
+//! Live migration endpoints (docs/handover.md). A client sends `POST /gantry/tasks/{id}/move` to a manager,
+//! which then calls `/gantry/moves` on the source and target nodes.
 
 use crate::daemon::Shared;
 use crate::routing::{Params, Routes};
@@ -15,7 +15,6 @@ use gantry_planner::live_migration::MAX_FREEZE_DURATION;
 use http::StatusCode;
 use std::time::Duration;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .endpoint(move_task)
@@ -25,10 +24,14 @@ pub(super) fn routes() -> Routes {
         .endpoint(resume)
 }
 
-/// The parameter `timeout`: how long the task may be frozen.
+/// Parses the `timeout` parameter, which limits how long the task is frozen.
 fn timeout(text: &str, most: Duration) -> Result<Duration, ApiError> {
     let time = gantry_model::duration::parse(text).ok().filter(|time| !time.is_zero() && *time <= most);
-    time.ok_or_else(|| ApiError::bad_request(format!("timeout {text:?} is no duration up to {most:?}")))
+    time.ok_or_else(|| {
+        ApiError::bad_request(format!(
+            "invalid timeout {text:?}: expected a positive duration of at most {most:?}"
+        ))
+    })
 }
 
 async fn move_task(
@@ -37,15 +40,15 @@ async fn move_task(
     request: MoveTask,
 ) -> Result<LiveMigrationResult, ApiError> {
     let (node, timeout) = (request.node, timeout(&request.timeout, MAX_FREEZE_DURATION)?);
-    // It goes on if the client is gone.
+    // Spawn a task, so that the migration continues if the client disconnects.
     let moved =
         gantry_task::spawn(
             async move { crate::live_migration::execute(&daemon, &task, &node, timeout).await },
         );
-    moved.await.map_err(|error| ApiError::internal(format!("move a task: {error}")))?
+    moved.await.map_err(|error| ApiError::internal(format!("failed to move the task: {error}")))?
 }
 
-/// Answers with the id of the container's image.
+/// Checks that the container can be migrated, and returns its image ID.
 async fn check(
     daemon: Shared,
     CheckLiveMigration { container }: CheckLiveMigration,

@@ -9,7 +9,6 @@ use gantry_model::node::WindowView;
 use gantry_planner::kinds::PutMode;
 use gantry_planner::maintenance::{self, Window};
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default().endpoint(list).endpoint(create).endpoint(inspect).endpoint(update).endpoint(remove)
 }

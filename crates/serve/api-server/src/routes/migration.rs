@@ -8,7 +8,6 @@ use gantry_endpoints::node::{
 };
 use gantry_http_server::{ApiError, Json, Reply, progress};
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .endpoint(status)

@@ -27,7 +27,6 @@ use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route("/networks", get(list))
@@ -38,7 +37,7 @@ pub(super) fn routes() -> Routes {
         .route("/networks/{id}/disconnect", post(disconnect))
 }
 
-/// The filters for lists of networks.
+/// The filters that `GET /networks` accepts.
 const FILTERS: [&str; 7] = ["dangling", "driver", "id", "label", "name", "scope", "type"];
 
 async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
@@ -63,7 +62,7 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
     stream::json(&answer)
 }
 
-/// The networks of this node and of the cluster, without duplicates.
+/// Returns the local and cluster networks, without duplicates.
 async fn all(daemon: &Daemon) -> Vec<Network> {
     let mut found = daemon.networks.list();
     for network in daemon.cluster_networks().await {
@@ -78,7 +77,7 @@ fn predefined(network: &Network) -> bool {
     admission::network::is_predefined(&network.spec.name)
 }
 
-/// Whether a container is in the network, or is configured for it.
+/// Returns whether any container is connected to the network or configured to use it.
 fn used(daemon: &Daemon, network: &Network) -> bool {
     let is = |reference: &str| reference == network.spec.name || reference == network.id.as_str();
     !daemon.networks.members(&network.id).is_empty()
@@ -136,7 +135,7 @@ async fn inspect(
     let network = gantry_auth::lookup::network(&daemon.authorizer, &id, call.query.text("scope")).await?;
     let mut answer = view(&daemon, &network, Members::With);
     if !principal.is_unlimited() {
-        // Other teams are in the predefined networks, too.
+        // Predefined networks also contain other teams' containers.
         let is_seen = |view: ContainerView| principal.may(&Resource::container(&view).operation(Verb::Read));
         answer.containers.retain(|id, _| daemon.engine.containers.get(id).is_ok_and(is_seen));
     }
@@ -163,8 +162,8 @@ async fn create(
     }
     let warnings: Vec<String> = gantry_network::drivers::ignored(&spec).into_iter().chain(ignored).collect();
     for warning in &warnings {
-        // The stock client does not show this warning.
-        tracing::warn!(network = spec.name, warning, "create a network");
+        // Log the warning, because the Docker CLI does not display it.
+        tracing::warn!(network = spec.name, warning, "ignoring a setting of the new network");
     }
     let id = if spec.driver == "overlay" || spec.scope == "swarm" {
         if daemon.networks.inspect(&spec.name).is_ok_and(|network| network.spec.name == spec.name) {
@@ -185,7 +184,7 @@ async fn create(
     stream::with_status(StatusCode::CREATED, &NetworkCreateResponse { id, warning: warnings.join("; ") })
 }
 
-/// Adds the default options from the settings to a new network.
+/// Applies the daemon's default driver options to a new network.
 fn add_default_options(spec: &mut NetworkSpec, defaults: &BTreeMap<String, BTreeMap<String, String>>) {
     let driver = if spec.driver.is_empty() { "bridge" } else { &spec.driver };
     if spec.config_from.is_none()
@@ -197,7 +196,7 @@ fn add_default_options(spec: &mut NetworkSpec, defaults: &BTreeMap<String, BTree
     }
 }
 
-/// Returns how services refer to a network of this node.
+/// Returns the attachment target by which services reference a node-local network.
 fn service_target(network: &Network) -> String {
     format!("{}{}", NetworkAttachmentConfig::NODE_LOCAL_PREFIX, network.spec.name)
 }
@@ -205,8 +204,8 @@ fn service_target(network: &Network) -> String {
 async fn remove(daemon: Shared, principal: Principal, PinnedId(id): PinnedId) -> Reply {
     let network = gantry_auth::lookup::network(&daemon.authorizer, &id, None).await?;
     if network.spec.scope == "swarm" {
-        // As with Docker, containers of services that were told to stop do not keep a network in use, because
-        // `docker stack rm` removes both at once. The managers check the running ones.
+        // As in Docker, service containers that are stopping do not block the removal, because
+        // `docker stack rm` removes services and networks together. The managers check for running ones.
         let outside_services = |id: &str| {
             daemon
                 .engine
@@ -225,7 +224,7 @@ async fn remove(daemon: Shared, principal: Principal, PinnedId(id): PinnedId) ->
         }
         daemon.remove_cluster_network(&network).await?;
     } else {
-        // This removal cannot be forced and loses no data, so it must work while no manager answers.
+        // This removal cannot be forced and loses no data, so it must work even if no manager is reachable.
         let names = BTreeSet::from([service_target(&network)]);
         if let Some(user) = daemon.cluster.users_of(&names).await.unwrap_or_default().into_values().next() {
             return Err(ApiError::forbidden(format!(
@@ -254,8 +253,8 @@ async fn connect(
     let network =
         if principal.is_unlimited() { network } else { admission::network::join(host, &network).await? };
     let mut settings = body.endpoint_config.unwrap_or_default();
-    // Clients send back the data of an inspection. A MAC address that was derived from the IP address is not
-    // a request for that address.
+    // Clients echo inspect data back, so a MAC address derived from the IP address is not an explicit
+    // request.
     let ip = settings.ip_address.parse();
     if ip.is_ok_and(|ip| Mac::parse(&settings.mac_address) == Some(Mac::of_ip(ip))) {
         settings.mac_address.clear();
@@ -280,7 +279,7 @@ async fn disconnect(
     stream::empty(StatusCode::OK)
 }
 
-/// Demands the right to change the networks of a container, and returns what leads to it.
+/// Requires permission to update the container, and returns a reference to the container that was checked.
 fn changed(daemon: &Daemon, principal: &Principal, container: String) -> Result<String, ApiError> {
     if principal.is_unlimited() {
         return Ok(container);
@@ -289,7 +288,7 @@ fn changed(daemon: &Daemon, principal: &Principal, container: String) -> Result<
     principal.require(&resource.operation(Verb::Update)).map(|()| resource.id)
 }
 
-/// The name under which the engine stores a container's endpoint in the network.
+/// Resolves a network reference to the name under which the engine stores container endpoints.
 async fn network_name(daemon: &Daemon, reference: &str) -> Result<String, ApiError> {
     Ok(gantry_auth::lookup::network(&daemon.authorizer, reference, None).await?.spec.name)
 }
@@ -315,7 +314,7 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
     let mut deleted = Vec::new();
     for network in unused {
         let id = network.id.clone();
-        // A network that is in use by now stays.
+        // Skip networks that have come into use since the check.
         if let Ok(removed) = blocking(&daemon, move |networks| networks.remove(id.as_str())).await {
             publish(&daemon, "destroy", &removed);
             deleted.push(removed.spec.name);
@@ -324,7 +323,7 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
     stream::json(&NetworksPruned { networks_deleted: (!deleted.is_empty()).then_some(deleted) })
 }
 
-/// Runs a change of networks in a thread that may block.
+/// Runs a network operation on a blocking thread.
 async fn blocking<T: Send + 'static>(
     daemon: &Daemon,
     operation: impl FnOnce(&Networks) -> Result<T, gantry_network::NetworkError> + Send + 'static,
@@ -332,7 +331,7 @@ async fn blocking<T: Send + 'static>(
     let networks = Arc::clone(&daemon.networks);
     match gantry_task::spawn_blocking(move || operation(&networks)).await {
         Ok(result) => Ok(result?),
-        Err(error) => Err(ApiError::internal(format!("change the networks of this node: {error}"))),
+        Err(error) => Err(ApiError::internal(format!("failed to update this node's networks: {error}"))),
     }
 }
 

@@ -16,7 +16,6 @@ use http::StatusCode;
 use serde_json::json;
 use std::sync::Arc;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route("/nodes", get(list))
@@ -25,7 +24,7 @@ pub(super) fn routes() -> Routes {
         .raw_endpoint::<ConnectToNode, _>(connect)
 }
 
-/// The filters for lists of nodes.
+/// The filters that `GET /nodes` accepts.
 const FILTERS: [&str; 6] = ["id", "label", "membership", "name", "node.label", "role"];
 
 async fn list(daemon: Shared, call: RequestContext) -> Reply {
@@ -56,9 +55,10 @@ fn matches(filters: &Filters, node: &Node) -> bool {
         && labels("node.label", &node.spec.labels)
 }
 
-/// Docker's client does not show unknown fields. So the status message also mentions maintenance and broken paths.
+/// Prepares a node for the API. Maintenance and broken network paths are copied to the status message,
+/// because the Docker CLI does not display unknown fields.
 fn shown(mut node: Node) -> Node {
-    // Whoever knows the id of a volume can claim to have it.
+    // Hide volume IDs, because knowing an ID is enough to claim possession of the volume.
     node.volumes = None;
     if node.status.message.is_empty() {
         let paths = node.paths.iter().map(|path| path.detail.clone());
@@ -104,7 +104,7 @@ async fn update(
         } else {
             update
         })?;
-        // A manager has all secrets.
+        // A role change needs more permissions, because managers can read all secrets.
         if spec.role != old.spec.role {
             principal.require(&Operation::on_all(Verb::Update, Kind::Swarm))?;
         }
@@ -118,12 +118,12 @@ async fn update(
     stream::empty(StatusCode::OK)
 }
 
-/// `POST /gantry/nodes/NODE/connect`: the connection becomes one to that node's API.
+/// Handles `POST /gantry/nodes/NODE/connect`, which tunnels the connection to that node's API.
 async fn connect(daemon: Shared, principal: Principal, Path(id): Path<String>, hijack: Hijack) -> Reply {
     let mut node = daemon.cluster.connect(&id).await?;
     forwarded_identity::forward_identity(&daemon.authorizer, &principal, &mut node).await?;
     hijack.upgrade("tcp", async move |mut client| {
-        // Either side may go at any time.
+        // Either side may disconnect at any time.
         drop(tokio::io::copy_bidirectional(&mut client, &mut node).await);
     })
 }

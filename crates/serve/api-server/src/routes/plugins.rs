@@ -1,4 +1,4 @@
-//! The endpoints below `/plugins`: managed plug-ins.
+//! The `/plugins` endpoints for managed plugins.
 
 use super::images::transfer::{Lines, auth, parse};
 use crate::daemon::{Daemon, Shared};
@@ -16,10 +16,9 @@ use http::{Method, StatusCode};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a plug-in may take to listen, if the client sets no limit.
+/// The default timeout for a plugin to start listening.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route("/plugins", get(list))
@@ -29,7 +28,7 @@ pub(super) fn routes() -> Routes {
         .route("/plugins/{*rest}", any(by_name))
 }
 
-/// Dispatches requests for one plug-in, whose name may have slashes.
+/// Dispatches requests for a single plugin, whose name may contain slashes.
 async fn by_name(
     daemon: Shared,
     principal: Principal,
@@ -84,13 +83,14 @@ async fn list(daemon: Shared, call: RequestContext) -> Reply {
     stream::json(&all)
 }
 
-/// Refuses to take away a plug-in that something needs.
+/// Fails if the plugin is in use and therefore must not be disabled or removed.
 fn check_unused(daemon: &Daemon, reference: &str, call: &RequestContext) -> Result<(), ApiError> {
     const MAX_LISTED_DEPENDENTS: usize = 5;
     let name = daemon.engine.plugins.get(reference)?.name;
     if daemon.authorizer.node.plugins.iter().any(|it| gantry_plugin::full_name(it) == name) {
         return Err(ApiError::conflict(format!(
-            "plugin {name} is in use: without it every request would be refused; take it out of authorization-plugins, and restart the daemon"
+            "plugin {name} is in use: every request would be denied without it; remove it from \
+             authorization-plugins and restart the daemon"
         )));
     }
     let users = daemon.engine.plugin_users(&name);
@@ -108,7 +108,7 @@ fn check_unused(daemon: &Daemon, reference: &str, call: &RequestContext) -> Resu
     )))
 }
 
-/// What the registry has under the name in the parameter `remote`.
+/// Resolves the plugin named by the `remote` parameter at its registry.
 async fn source(
     daemon: &Daemon,
     call: &RequestContext,
@@ -137,7 +137,7 @@ async fn install(daemon: Shared, call: RequestContext, Json(granted): Json<Vec<P
         (None, tag) => parse(&format!("{}:{}", source.reference.name(), tag.unwrap_or("latest")))?,
     };
     let header = name.clone().with_default_tag().familiar().parse();
-    let header = header.map_err(|_| ApiError::bad_request(format!("invalid name of a plugin: {name}")))?;
+    let header = header.map_err(|_| ApiError::bad_request(format!("invalid plugin name: {name}")))?;
     let mut response = progress::run(move |reports| async move {
         let done = DownloadSummary::from_source(&source);
         daemon.engine.plugins.install(&name, source, &*Lines::sink(&reports)).await?;
@@ -145,7 +145,7 @@ async fn install(daemon: Shared, call: RequestContext, Json(granted): Json<Vec<P
         Ok(())
     })
     .await?;
-    // The stock client goes on with this name.
+    // The Docker CLI uses this name in its follow-up requests.
     response.headers_mut().insert("docker-plugin-name", header);
     Ok(response)
 }
@@ -162,7 +162,7 @@ async fn upgrade(daemon: &Arc<Daemon>, name: &str, call: &RequestContext, grante
     .await
 }
 
-/// The last lines of a download.
+/// The final status lines of a plugin download.
 struct DownloadSummary([String; 2]);
 
 impl DownloadSummary {

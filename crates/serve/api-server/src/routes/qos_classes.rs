@@ -11,7 +11,6 @@ use gantry_model::qos_class::QosClassSpec;
 use gantry_planner::kinds::PutMode;
 use gantry_planner::qos_class::{self, Class};
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default().endpoint(list).endpoint(create).endpoint(inspect).endpoint(update).endpoint(remove)
 }
@@ -46,7 +45,7 @@ async fn create(daemon: Shared, CreateQosClass { body: wanted }: CreateQosClass)
     settings::create::<Class>(&daemon, wanted).await
 }
 
-/// Replaces the settings. Responds with the services that were updated with them.
+/// Replaces a QoS class's settings, and returns the services that were updated as a result.
 async fn update(
     daemon: Shared,
     UpdateQosClass { name, body: wanted }: UpdateQosClass,

@@ -9,7 +9,6 @@ use gantry_model::team::QuotaStatus;
 use gantry_planner::kinds::PutMode;
 use gantry_planner::team::{self, Quota};
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default().endpoint(list).endpoint(create).endpoint(inspect).endpoint(update).endpoint(remove)
 }

@@ -9,14 +9,13 @@ use gantry_http_server::ApiError;
 use gantry_model::error::chain;
 use gantry_registry::{Options, Registry};
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default().endpoint(show).endpoint(prune)
 }
 
 async fn show(daemon: Shared, _: InspectRegistry) -> Result<RegistryInfo, ApiError> {
     let address = daemon.settings.registry_address.map(|address| address.to_string());
-    let (tags, usage, waste) = ask(&daemon, "look at the registry", |registry| {
+    let (tags, usage, waste) = ask(&daemon, "failed to inspect the registry", |registry| {
         Ok((registry.tags()?, registry.usage()?, registry.reclaimable(Options::default().blob_grace)?))
     })
     .await?;
@@ -31,11 +30,11 @@ async fn show(daemon: Shared, _: InspectRegistry) -> Result<RegistryInfo, ApiErr
 
 async fn prune(daemon: Shared, _: PruneRegistry) -> Result<PrunedBlobs, ApiError> {
     let grace = Options::default().blob_grace;
-    let done = ask(&daemon, "clean the registry", move |registry| registry.collect(grace)).await?;
+    let done = ask(&daemon, "failed to prune the registry", move |registry| registry.collect(grace)).await?;
     Ok(PrunedBlobs { blobs: done.blobs, space_reclaimed: done.bytes })
 }
 
-/// Does something with the registry that blocks.
+/// Runs a registry operation on a blocking thread. `operation` is the prefix for error messages.
 async fn ask<T: Send + 'static>(
     daemon: &Daemon,
     operation: &str,

@@ -20,7 +20,6 @@ use gantry_resources::{KindInfo, RawResource, Resource as _, ResourceKey, WatchE
 use http::StatusCode;
 use std::sync::Arc;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .endpoint(list_kinds)
@@ -37,7 +36,7 @@ async fn list_kinds(_: ListKinds) -> Result<Vec<KindInfo>, ApiError> {
     Ok(KINDS.iter().map(info).collect())
 }
 
-/// The resources of one kind that a request asks for, and that its client may read.
+/// Selects the resources of one kind that match a request's filters and that the caller may read.
 struct Selection {
     kind: &'static Kind,
     filters: gantry_api::filters::Filters,
@@ -73,8 +72,8 @@ async fn list(daemon: Shared, principal: Principal, Params(request): Params<List
     stream::json(&all.iter().filter_map(|stored| selection.view(&principal, &stored.raw)).collect::<Vec<_>>())
 }
 
-/// Streams the current resources, and then their changes. Changes that happen while the client does not read are
-/// merged, so nothing piles up. The stream ends when this manager stops, or the client loses its access.
+/// Streams the current resources, followed by their changes. Changes are coalesced while the client is not
+/// reading, so no backlog builds up. The stream ends when this manager stops or the client loses access.
 fn watch(
     daemon: Arc<Daemon>,
     principal: Principal,
@@ -153,9 +152,9 @@ async fn put(
         spec.insert("CreatedBy".to_owned(), principal.name().into());
     }
     daemon.cluster.put_resource(resource, mode).await.map_err(|error| match error.kind {
-        ErrorKind::OutOfSequence => {
-            ApiError::conflict(format!("write {key}: it has changed since Metadata.Version: read it again"))
-        }
+        ErrorKind::OutOfSequence => ApiError::conflict(format!(
+            "cannot write {key}: it has changed since Metadata.Version; read it again and retry"
+        )),
         _ => error.into(),
     })?;
     stream::empty(status)

@@ -1,4 +1,4 @@
-//! The endpoints below `/gantry/schedulers`: offers for the schedulers of others (docs/teams.md).
+//! The `/gantry/schedulers` endpoints, which offer resources to external schedulers (docs/teams.md).
 
 mod subscription;
 
@@ -17,10 +17,9 @@ use gantry_planner::offer::{self, Launch, SubscribeRequest};
 use http::StatusCode;
 use std::time::Duration;
 
-/// How long a declined offer is not made again: unless the scheduler says otherwise, and at most.
+/// The default and maximum delay before declined resources are offered again.
 const DECLINE_DURATION_LIMITS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_hours(24));
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .raw_endpoint::<Subscribe, _>(subscribe)
@@ -50,18 +49,20 @@ async fn accept(
         let session = session.lock().await;
         (session.owner().to_owned(), session.node_of(&body.offer))
     };
-    let node =
-        node.ok_or_else(|| ApiError::conflict(format!("offer {:?} is used up or rescinded", body.offer)))?;
+    let node = node
+        .ok_or_else(|| ApiError::conflict(format!("offer {:?} was already used or rescinded", body.offer)))?;
     let launched =
         launch(&daemon, &call, Launch { scheduler, owner, node: Some(node), tasks: body.tasks }, ignored)
             .await;
-    // Only now the state shows what is left of the room. A scheduler that repeats a mistake must not spin.
+    // Close the offer only now that the state reflects the remaining capacity. Back off after a failure, so
+    // that a faulty scheduler cannot spin.
     let rest = if launched.is_ok() { Duration::ZERO } else { DECLINE_DURATION_LIMITS.0 };
     session.lock().await.close(&body.offer, rest, daemon.cluster.now());
     launched
 }
 
-/// Tasks without an offer. A full cluster makes no offers, so this is how a scheduler claims its owner's share.
+/// Queues tasks without an offer. A full cluster makes no offers, so this is how a scheduler claims its
+/// owner's share.
 async fn queue(
     daemon: Shared,
     Path(scheduler): Path<String>,
@@ -116,7 +117,7 @@ async fn kill(daemon: Shared, KillTask { name: scheduler, task }: KillTask) -> R
     Ok(())
 }
 
-/// The scheduler has heard of the end of a task, so its record and its log can go.
+/// Acknowledges a finished task, which removes its record and logs.
 async fn acknowledge(
     daemon: Shared,
     AcknowledgeTask { name: scheduler, task }: AcknowledgeTask,
@@ -125,7 +126,7 @@ async fn acknowledge(
         offer::find_task(&*daemon.cluster.state().await?, &scheduler, &task).map_err(refused)?;
     if !report.state.has_ended() {
         return Err(ApiError::conflict(format!(
-            "task {task} of scheduler {scheduler} has not ended: kill it first"
+            "task {task} of scheduler {scheduler} has not finished: kill it first"
         )));
     }
     daemon.cluster.remove_service(job.id.as_str()).await?;

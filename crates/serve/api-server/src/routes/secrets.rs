@@ -18,7 +18,6 @@ use gantry_rbac::{Kind, Verb};
 use http::StatusCode;
 use serde_json::json;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route("/secrets", get(list))
@@ -27,7 +26,7 @@ pub(super) fn routes() -> Routes {
         .route("/secrets/{id}/update", post(update))
 }
 
-/// The filters for lists of secrets.
+/// The filters that `GET /secrets` accepts.
 const FILTERS: [&str; 4] = ["id", "label", "name", "names"];
 
 async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
@@ -47,7 +46,7 @@ fn matches(filters: &Filters, secret: &Secret) -> bool {
         && filters.labels(&secret.spec.labels)
 }
 
-/// A secret for the API, which never shows its data.
+/// Returns a copy of the secret without its data, which the API never exposes.
 fn public(secret: &Secret) -> Secret {
     let mut secret = secret.clone();
     secret.spec.data.clear();
@@ -65,14 +64,14 @@ async fn create(daemon: Shared, principal: Principal, Json(mut spec): Json<DataS
     stream::with_status(StatusCode::CREATED, &json!({ "ID": id }))
 }
 
-/// Refuses a secret that is labelled as a certificate, and is none.
+/// Rejects a secret that is labeled as a certificate but does not contain a valid one.
 pub(super) fn check_certificate(spec: &DataSpec) -> Result<(), ApiError> {
     if spec.labels.contains_key(CERTIFICATE_LABEL) {
         let pem = STANDARD.decode(&spec.data).unwrap_or_default();
         gantry_router::check_certificate(&pem).map_err(|error| {
             let reason = gantry_model::error::chain(&error);
             ApiError::bad_request(format!(
-                "secret {} can't be a certificate of the front door: {reason}",
+                "secret {} is not a valid HTTP ingress certificate: {reason}",
                 spec.name
             ))
         })?;
@@ -96,14 +95,15 @@ async fn update(
 
 async fn remove(daemon: Shared, principal: Principal, PinnedId(id): PinnedId) -> Reply {
     let (state, now) = (daemon.cluster.state().await?, daemon.cluster.now());
-    // The leader checks all other users, but its planner can parse neither certificates nor routes.
+    // The leader checks all other references, but its planner cannot parse certificates or routes.
     if let Ok(secret) = find::secret(&state, &id)
         && secret.spec.labels.contains_key(CERTIFICATE_LABEL)
         && let Some((user, host)) =
             usage::certificate(&state, &secret.spec.name, &certificates(&state), secure_hosts, now)
     {
         return Err(ApiError::bad_request(format!(
-            "secret '{}' is in use by {}: it is the only certificate for {host}. Add another one first, or remove the route",
+            "secret '{}' is in use by {}: it is the only certificate for {host}. Add another one first, or \
+             remove the route",
             secret.spec.name,
             shown_user(&principal, user.to_string())
         )));

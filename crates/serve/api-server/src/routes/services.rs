@@ -30,7 +30,6 @@ use gantry_telemetry::span;
 use http::StatusCode;
 use serde_json::json;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route("/services", get(list))
@@ -45,7 +44,7 @@ pub(super) fn routes() -> Routes {
 
 /// How many random names are tried for a service before the last error is returned.
 const NAME_ATTEMPTS: u32 = 200;
-/// The filters for lists of services.
+/// The filters that `GET /services` accepts.
 const FILTERS: [&str; 5] = ["id", "label", "mode", "name", "runtime"];
 
 async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
@@ -79,7 +78,7 @@ async fn inspect(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -
     stream::json(&service)
 }
 
-/// Fills in the managers' defaults where the specification has no value.
+/// Fills unset spec fields with the managers' defaults.
 fn insert_defaults(spec: &mut ServiceSpec) {
     if !spec.mode.is_job() {
         spec.update_config.get_or_insert_with(UpdateConfig::standard);
@@ -91,14 +90,14 @@ fn insert_defaults(spec: &mut ServiceSpec) {
     }
 }
 
-/// Copies the client's registry credentials to the place where the nodes look for them.
+/// Copies the client's registry credentials into the container spec, where nodes read them.
 fn take_auth(spec: &mut ServiceSpec, call: &RequestContext) {
     if let (Some(container), Some(auth)) = (&mut spec.task_template.container_spec, call.raw_auth()) {
         container.pull_auth = Some(auth);
     }
 }
 
-/// Makes a client's specification of a new service ready for the leader.
+/// Validates and completes a new service's spec before it is sent to the leader.
 pub(super) async fn prepare(
     daemon: &Daemon,
     call: &RequestContext,
@@ -141,7 +140,7 @@ async fn create(
     stream::with_status(StatusCode::CREATED, &json!({ "ID": id, "Warnings": warnings }))
 }
 
-/// Settings that the nodes accept but that have no effect.
+/// Returns warnings for settings that nodes accept but ignore.
 fn without_effect(spec: &ServiceSpec) -> Vec<String> {
     let Some(container) = &spec.task_template.container_spec else { return Vec::new() };
     let privileges = container.privileges.as_ref();
@@ -157,7 +156,7 @@ fn without_effect(spec: &ServiceSpec) -> Vec<String> {
     given.collect()
 }
 
-/// What the routers can't do of a service's labels.
+/// Returns warnings for unknown `gantry.*` labels and for labels that the reverse proxy does not support.
 fn http_ingress_warnings(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
     let wanted = HttpIngressService::from_labels(spec);
     let state = daemon.cluster.known_state();
@@ -187,18 +186,19 @@ fn http_ingress_warnings(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
             .contains(&key.as_str())
     };
     let unknown =
-        spec.labels.keys().filter(is_unknown).map(|key| format!("label {key} has no meaning for Gantry"));
+        spec.labels.keys().filter(is_unknown).map(|key| format!("label {key} is not recognized by Gantry"));
     unknown.chain(gantry_router::labels::warnings(&wanted, &others)).collect()
 }
 
-/// A name for a service or a socket whose client gave none.
+/// Generates a random name for an unnamed service or socket.
 pub(super) fn made_up_name(attempt: u32) -> Result<String, ApiError> {
     let mut random = [0u8; 2];
-    getrandom::fill(&mut random).map_err(|error| ApiError::internal(format!("draw a name: {error}")))?;
+    getrandom::fill(&mut random)
+        .map_err(|error| ApiError::internal(format!("failed to generate a name: {error}")))?;
     Ok(gantry_model::names::pick(random, attempt))
 }
 
-/// Reports mistakes in the general options now. Otherwise the user would only see a task that can never start.
+/// Validates the host and log options up front. Otherwise the user would only see a task that never starts.
 fn check_host(daemon: &Daemon, spec: &ServiceSpec) -> Result<(), ApiError> {
     let container = spec.task_template.container_spec.as_ref();
     container.and_then(|container| container.host.as_deref()).map(host_options).transpose()?;
@@ -224,12 +224,12 @@ async fn update(
 ) -> Reply {
     clean(&mut spec);
     check_host(&daemon, &spec)?;
-    // This tries ports of the host. Who may not update gets no further than scaling.
+    // This probes host ports, so skip it for callers without update permission, who can only scale.
     if [Kind::Service, Kind::Job].into_iter().any(|kind| principal.permissions.reach(Verb::Update, kind)) {
         ports::settle(&daemon, &mut spec, Some(&id)).await?;
     }
     let rollback = match call.query.text("rollback") {
-        // Newer clients always say something.
+        // Newer clients always send this parameter.
         None | Some("none") => Rollback::No,
         Some("previous") => Rollback::Previous,
         Some(other) => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
@@ -246,7 +246,7 @@ async fn update(
             }
             Rollback::Previous => admission::service::roll_back(&daemon.authorizer, &principal, &old).await?,
         }
-        // The decision is about this version of this service.
+        // The admission decision holds only for this version of the service.
         if !principal.is_unlimited() && !old.was_read_at(version(&call)?) {
             return Err(gantry_cluster::Error::out_of_sequence().into());
         }
@@ -269,7 +269,8 @@ async fn update(
     stream::json(&json!({ "Warnings": warnings }))
 }
 
-/// `POST /gantry/settled`: answers when published ports and names lead to the tasks that run now.
+/// Handles `POST /gantry/settled`, which waits until published ports and DNS names route to the currently
+/// running tasks.
 async fn settled(daemon: Shared, _: WaitUntilSettled) -> Result<(), ApiError> {
     daemon.cluster.settle().await?;
     Ok(())

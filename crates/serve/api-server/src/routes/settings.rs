@@ -1,4 +1,4 @@
-//! What the endpoints of quotas, QoS classes and maintenance windows share.
+//! Shared helpers for the quota, QoS class and maintenance window endpoints.
 
 use crate::daemon::Daemon;
 use gantry_endpoints::resources::NamedSettings;
@@ -8,7 +8,7 @@ use gantry_planner::kinds::PutMode;
 use gantry_resources::{RawResource, Resource, ResourceKey, Settings};
 use std::sync::Arc;
 
-/// The cluster's state; an empty one on a node outside clusters.
+/// Returns the cluster state, or an empty state if this node is not in a cluster.
 pub(super) async fn state(daemon: &Daemon) -> Result<Arc<State>, ApiError> {
     Ok(if daemon.cluster.is_inactive() { Arc::default() } else { daemon.cluster.state().await? })
 }
@@ -23,10 +23,11 @@ pub(super) async fn create<R: Resource>(daemon: &Daemon, wanted: NamedSettings) 
     Ok(())
 }
 
-/// Returns the settings of an update. A body without them must not remove all limits.
+/// Extracts the settings from an update body. They are required, so that omitting them cannot remove all
+/// limits.
 pub(super) fn required<R: Resource>(name: &str, body: NamedSettings) -> Result<Settings, ApiError> {
     body.settings.ok_or_else(|| {
-        ApiError::bad_request(format!("update {} {name}: Settings: the field is missing", R::NOUN))
+        ApiError::bad_request(format!("cannot update {} {name}: Settings: the field is missing", R::NOUN))
     })
 }
 

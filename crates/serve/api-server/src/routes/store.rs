@@ -1,4 +1,5 @@
-//! The endpoints below `/gantry/store`: the cluster's store, its move, backups and repairs (docs/stores.md).
+//! The `/gantry/store` endpoints, which inspect, migrate, back up, restore and repair the cluster store
+//! (docs/stores.md).
 
 use super::swarm::{advertised, need_root, resolve};
 use crate::daemon::Shared;
@@ -12,10 +13,9 @@ use gantry_http_server::{ApiError, Reply, body, stream};
 use gantry_model::store::{Recovery, RestoreRequest, StoreInfo};
 use http::header;
 
-/// The largest backup. One of 200 000 tasks has a hundredth of that.
+/// The maximum backup size in bytes, about 100 times the size of a backup with 200,000 tasks.
 const MAX_BACKUP_SIZE: usize = 2 << 30;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .endpoint(inspect)
@@ -26,12 +26,13 @@ pub(super) fn routes() -> Routes {
         .endpoint(repair)
 }
 
-/// Work that must not stop half way when its client is gone.
+/// Runs `work` to completion even if the client disconnects.
 async fn to_the_end<T: Send + 'static>(
     work: impl Future<Output = gantry_cluster::Result<T>> + Send + 'static,
 ) -> Result<T, ApiError> {
-    let outcome =
-        gantry_task::spawn(work).await.map_err(|e| ApiError::internal(format!("work on the store: {e}")))?;
+    let outcome = gantry_task::spawn(work)
+        .await
+        .map_err(|e| ApiError::internal(format!("store operation failed: {e}")))?;
     Ok(outcome?)
 }
 
@@ -39,14 +40,14 @@ async fn inspect(daemon: Shared, _: InspectStore) -> Result<StoreInfo, ApiError>
     Ok(daemon.cluster.store().await?)
 }
 
-/// The key is plain text, which authorization plug-ins are not shown.
+/// Returns the store key as plain text, a content type that is not forwarded to authorization plugins.
 async fn key(daemon: Shared) -> Reply {
     Ok(daemon.cluster.store_key()?.into_response())
 }
 
 async fn move_to(daemon: Shared, MoveStore { dry_run, body: to }: MoveStore) -> Result<StoreInfo, ApiError> {
     if to.url.is_empty() {
-        return Err(ApiError::bad_request("move the state: the request names no store (URL)"));
+        return Err(ApiError::bad_request("cannot move the cluster state: no store URL specified"));
     }
 
     to_the_end(async move { daemon.cluster.move_store(to, dry_run).await }).await
@@ -56,11 +57,11 @@ async fn backup(daemon: Shared) -> Reply {
     Ok(([(header::CONTENT_TYPE, "application/octet-stream")], daemon.cluster.backup().await?).into_response())
 }
 
-/// The body is the request as one line of JSON, and then the backup.
+/// Restores a cluster. The body is the request as one line of JSON, followed by the backup.
 async fn restore(daemon: Shared, content: Body) -> Reply {
-    need_root(&daemon, "restore a swarm")?;
+    need_root(&daemon, "cannot restore a swarm")?;
     let content = axum::body::to_bytes(content, MAX_BACKUP_SIZE).await;
-    let content = content.map_err(|e| ApiError::bad_request(format!("read the backup: {e}")))?;
+    let content = content.map_err(|e| ApiError::bad_request(format!("failed to read the backup: {e}")))?;
     let mut parts = content.splitn(2, |byte| *byte == b'\n');
     let asked: RestoreRequest = body::parse(parts.next().unwrap_or_default())?;
     let request = RestoreRequest {

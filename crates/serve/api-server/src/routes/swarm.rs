@@ -14,7 +14,6 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route("/swarm", get(inspect))
@@ -26,7 +25,7 @@ pub(super) fn routes() -> Routes {
         .route("/swarm/unlock", post(unlock))
 }
 
-/// Body of `init`.
+/// The body of `POST /swarm/init`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct InitBody {
@@ -49,15 +48,15 @@ pub(super) struct InitBody {
     default_addr_pool: Vec<String>,
     #[serde(deserialize_with = "nullable")]
     subnet_size: u32,
-    /// Whether this node alone is the cluster, without a port.
+    /// Whether to create a single-node cluster that does not listen on a port.
     #[serde(rename = "GantryAlone", deserialize_with = "nullable")]
     alone: bool,
-    /// Where the state is kept.
+    /// The storage backend for the cluster state.
     #[serde(rename = "GantryStore", deserialize_with = "nullable")]
     store: StoreSpec,
 }
 
-/// Body of `join`.
+/// The body of `POST /swarm/join`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct JoinBody {
@@ -74,7 +73,7 @@ pub(super) struct JoinBody {
     availability: Option<AvailabilityParam>,
 }
 
-/// An availability. Clients may also send an empty one.
+/// An unparsed node availability. An empty string means `active`.
 #[derive(Debug, Serialize, Deserialize)]
 struct AvailabilityParam(String);
 
@@ -87,7 +86,7 @@ fn availability(word: Option<AvailabilityParam>) -> Result<Availability, ApiErro
     }
 }
 
-/// Replaces the name of an interface with its address: `eth0`, `eth0:2377`.
+/// Resolves an interface name, as in `eth0` or `eth0:2377`, to its address.
 pub(super) fn resolve(text: &str) -> Result<String, ApiError> {
     let (name, port) = match text.rsplit_once(':') {
         Some((name, port))
@@ -107,7 +106,7 @@ pub(super) fn resolve(text: &str) -> Result<String, ApiError> {
     Ok(port.map_or_else(|| address.to_string(), |port| SocketAddr::new(address, port).to_string()))
 }
 
-/// The address that the client names, else the daemon's default.
+/// Resolves the requested advertise address, falling back to the daemon's default.
 pub(super) fn advertised(daemon: &Daemon, text: &str) -> Result<String, ApiError> {
     match daemon.settings.default_addr {
         Some(address) if text.is_empty() => Ok(address.to_string()),
@@ -115,10 +114,10 @@ pub(super) fn advertised(daemon: &Daemon, text: &str) -> Result<String, ApiError
     }
 }
 
-/// Refuses a cluster with other nodes if their packets could not get here.
+/// Rejects multi-node operations on a rootless daemon, which cannot receive overlay traffic. `operation` is
+/// the prefix for the error message.
 pub(super) fn need_root(daemon: &Daemon, operation: &str) -> Result<(), ApiError> {
-    let reason =
-        "overlay networks between nodes need root, and this daemon has none; `gantry up` works alone";
+    let reason = "overlay networks between nodes need root, but this daemon is rootless; `gantry up` still works on a single node";
     if daemon.settings.is_rootless {
         Err(ApiError::bad_request(format!("{operation}: {reason}")))
     } else {
@@ -128,7 +127,8 @@ pub(super) fn need_root(daemon: &Daemon, operation: &str) -> Result<(), ApiError
 
 async fn init(daemon: Shared, principal: Principal, Json(body): Json<InitBody>) -> Reply {
     let operation = Operation::on_all(Verb::Update, Kind::Swarm);
-    // Gantry's client asks for that before each deployment. Whoever has limited rights is in a cluster.
+    // The Gantry CLI sends this request before every deployment. Restricted users exist only in a cluster, so
+    // one must already exist.
     if body.alone && !principal.may(&operation) {
         return Err(gantry_cluster::Error::already_in_swarm().into());
     }
@@ -136,7 +136,7 @@ async fn init(daemon: Shared, principal: Principal, Json(body): Json<InitBody>) 
     if !body.alone {
         principal.audit_event.is_about(operation.verb.as_str(), operation.kind.as_str(), "");
         principal.record()?;
-        need_root(&daemon, "make a swarm")?;
+        need_root(&daemon, "cannot initialize a swarm")?;
     }
     let request = InitRequest {
         listen_addr: resolve(&body.listen_addr)?,
@@ -148,7 +148,8 @@ async fn init(daemon: Shared, principal: Principal, Json(body): Json<InitBody>) 
             body.default_addr_pool
         },
         subnet_size: match body.subnet_size {
-            // One machine may run hundreds of services in one network, and has room for few networks more.
+            // A single machine may run hundreds of services on one network, but has capacity for only a few
+            // networks.
             0 if body.alone => 20,
             0 => 24,
             size => size,
@@ -186,7 +187,7 @@ fn with_defaults(mut spec: SwarmSpec) -> SwarmSpec {
 }
 
 async fn join(daemon: Shared, Json(body): Json<JoinBody>) -> Reply {
-    need_root(&daemon, "join a swarm")?;
+    need_root(&daemon, "cannot join a swarm")?;
     let request = JoinRequest {
         remote_addrs: body.remote_addrs,
         token: body.join_token,
@@ -204,7 +205,7 @@ async fn leave(daemon: Shared, call: RequestContext) -> Reply {
     stream::empty(StatusCode::OK)
 }
 
-/// The cluster with its tokens.
+/// The cluster object and its join tokens.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct SwarmView {
@@ -229,7 +230,7 @@ async fn update(daemon: Shared, call: RequestContext, Json(spec): Json<SwarmSpec
     stream::empty(StatusCode::OK)
 }
 
-/// The parameter `version`: the version that the client read.
+/// Parses the `version` parameter, the object version that the client last read.
 pub(super) fn version(call: &RequestContext) -> Result<Version, ApiError> {
     let text = call.query.get("version").unwrap_or("");
     let index =
@@ -242,7 +243,7 @@ async fn unlock_key(daemon: Shared) -> Reply {
     stream::json(&serde_json::json!({ "UnlockKey": key }))
 }
 
-/// Body of `unlock`.
+/// The body of `POST /swarm/unlock`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct UnlockBody {

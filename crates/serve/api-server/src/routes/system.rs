@@ -1,4 +1,4 @@
-//! The daemon itself: `/_ping`, `/version`, `/info`, `/events`, `/system/df`, `/auth`.
+//! System endpoints: `/_ping`, `/version`, `/info`, `/events`, `/system/df` and `/auth`.
 
 mod events;
 mod info;
@@ -22,7 +22,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route("/_ping", get(ping))
@@ -39,7 +38,7 @@ async fn ping(daemon: Shared) -> Response {
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, no-store, must-revalidate"));
     headers.insert(header::PRAGMA, HeaderValue::from_static("no-cache"));
-    // Old clients use BuildKit only if this says so.
+    // Old clients use BuildKit only if this header advertises it.
     let builder = if daemon.settings.buildkit { "2" } else { "1" };
     headers.insert("builder-version", HeaderValue::from_static(builder));
     headers.insert("swarm", HeaderValue::from_static(daemon.cluster.info().swarm_header()));
@@ -101,12 +100,12 @@ async fn version(daemon: Shared) -> Reply {
 
 /// Version of Gantry.
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Git commit, if the build knows it.
+/// The Git commit, if it was set at build time.
 const COMMIT: &str = match option_env!("GANTRY_COMMIT") {
     Some(commit) => commit,
     None => "unknown",
 };
-/// Clients show this value as the compiler, although its key mentions Go.
+/// The value of the `GoVersion` field, which clients display as the compiler.
 const COMPILER: &str = "rust (no Go)";
 
 async fn events(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
@@ -131,7 +130,7 @@ async fn events(daemon: Shared, principal: Principal, call: RequestContext) -> R
     Ok(stream::json_lines(lines))
 }
 
-/// Counts a client while it follows events.
+/// A guard that counts one event stream subscriber.
 struct ListenerGuard(Arc<AtomicI64>);
 
 impl ListenerGuard {

@@ -25,7 +25,6 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route("/tasks", get(list))
@@ -33,14 +32,14 @@ pub(super) fn routes() -> Routes {
         .route("/tasks/{id}/logs", get(logs))
 }
 
-/// The filters for lists of tasks.
+/// The filters that `GET /tasks` accepts.
 const FILTERS: [&str; 8] =
     ["desired-state", "id", "label", "name", "node", "runtime", "service", "_up-to-date"];
 
 async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let mut filters = call.query.filters()?.only(&FILTERS)?;
     let state = daemon.cluster.state().await?;
-    // The filters may name services and nodes, but tasks contain only their ids.
+    // Filters may refer to services and nodes by name, but tasks store only IDs.
     if filters.has("service") {
         let known = state.services().iter();
         widen(
@@ -62,14 +61,13 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
         .then(|| filters.values("desired-state").map(wanted_state).collect::<Result<_, _>>())
         .transpose()?;
     let up_to_date = filters.flag("_up-to-date")?.unwrap_or(false);
-    // As with SwarmKit, the labels are those of the task's service. `docker stack ps` finds a stack's tasks
-    // by them.
+    // As in SwarmKit, match the labels of the task's service. `docker stack ps` relies on this.
     let labelled = |task: &Task| {
         filters.labels(state.service(&task.service_id).map_or(&task.labels, |s| &s.spec.labels))
     };
     let current = |task: &Task| state.service(&task.service_id).is_some_and(|s| is_up_to_date(s, task));
-    // For the managers, a container outside services on a cluster network is a task too. But Docker's clients
-    // expect each task to have an image, and crash without one.
+    // Managers also represent a standalone container's network attachment as a task. Hide those, because
+    // Docker clients crash on a task without an image.
     let has_container = |task: &Task| task.spec.container_spec.is_some();
     let wanted = |task: &&Arc<Task>| {
         has_container(task)
@@ -79,8 +77,7 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
             && desired.as_ref().is_none_or(|states| states.contains(&task.desired_state))
             && (!up_to_date || current(task))
     };
-    // A client that waits for one service requests its tasks several times a second. So the tasks of other
-    // services are not searched.
+    // Use the per-service index, because clients that wait for a service poll several times a second.
     let mut found: Vec<&Arc<Task>> = if filters.has("service") {
         let services: BTreeSet<ServiceId> =
             filters.values("service").filter_map(|id| ServiceId::parse(id).ok()).collect();
@@ -95,10 +92,11 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
 }
 
 fn shown(task: &Task, networks: &[Network]) -> Result<Value, ApiError> {
-    view(task, networks).map_err(|error| ApiError::internal(format!("show task {}: {error}", task.id)))
+    view(task, networks)
+        .map_err(|error| ApiError::internal(format!("failed to serialize task {}: {error}", task.id)))
 }
 
-/// Adds the ids that belong to the names in a filter.
+/// Extends a filter with the full IDs of the names and ID prefixes that it contains.
 fn widen<'a>(filters: &mut Filters, name: &str, known: impl Iterator<Item = (&'a str, &'a str)>) {
     let wanted: Vec<String> = filters.values(name).map(str::to_owned).collect();
     for (id, called) in known {
@@ -110,7 +108,7 @@ fn widen<'a>(filters: &mut Filters, name: &str, known: impl Iterator<Item = (&'a
 
 fn wanted_state(word: &str) -> Result<TaskState, ApiError> {
     use TaskState::{Accepted, Complete, Ready, Remove, Running, Shutdown};
-    // A desired state never has one of the other values.
+    // The other task states are never used as a desired state.
     let known = [Accepted, Ready, Running, Complete, Shutdown, Remove];
     let found = known.into_iter().find(|state| state.as_str() == word);
     found.ok_or_else(|| ApiError::bad_request(format!("invalid filter 'desired-state={word}'")))
@@ -141,14 +139,14 @@ async fn logs(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> R
     Ok(shape.respond(messages, &call))
 }
 
-/// The format of the lines in a cluster log.
+/// The line format of service and task logs.
 pub(super) struct LineFormat {
     tty: bool,
     timestamps: bool,
     details: bool,
 }
 
-/// Parses a client's request for a cluster log.
+/// Parses the parameters of a service or task log request.
 pub(super) fn log_stream(call: &RequestContext, tty: bool) -> Result<(LogOptions, LineFormat), ApiError> {
     let query = &call.query;
     let options = LogOptions {
@@ -166,7 +164,7 @@ pub(super) fn log_stream(call: &RequestContext, tty: bool) -> Result<(LogOptions
 }
 
 impl LineFormat {
-    /// The answer.
+    /// Streams the log messages as an HTTP response.
     pub(super) fn respond(self, messages: LogMessages, call: &RequestContext) -> Response {
         let content_type = if self.tty || !call.since(42) { stream::RAW } else { stream::MULTIPLEXED };
         let chunks = messages.map(move |message| {

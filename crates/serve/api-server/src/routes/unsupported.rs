@@ -1,9 +1,8 @@
-//! Endpoints that Gantry does not support yet. They say so clearly, instead of "page not found".
+//! Endpoints that Gantry does not support yet. They return an explicit error instead of "page not found".
 
 use crate::routing::{Routes, any};
 use gantry_http_server::ApiError;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route("/containers/{id}/checkpoints", any(checkpoints))

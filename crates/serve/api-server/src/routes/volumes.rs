@@ -1,7 +1,7 @@
-//! The endpoints below `/volumes`, and those for backups.
+//! The `/volumes` endpoints, and volume backup and restore.
 //!
-//! `GET /gantry/volumes/backup?name=` streams one. `POST /gantry/volumes/restore?name=&force=` takes one; with `check=1` it only
-//! says whether it would.
+//! `GET /gantry/volumes/backup?name=` streams a backup, and `POST /gantry/volumes/restore?name=&force=`
+//! restores one. With `check=1`, the restore is only validated.
 
 use crate::daemon::Shared;
 use crate::routing::{Params, Routes, get, post};
@@ -17,13 +17,12 @@ use gantry_planner::usage::Scope;
 use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .route("/volumes", get(list))
         .route("/volumes/create", post(create))
         .route("/volumes/prune", post(prune))
-        // The volumes of plug-ins may have slashes in their names.
+        // Plugin volume names may contain slashes.
         .route("/volumes/{*name}", get(inspect).delete(remove).put(update))
         .raw_endpoint::<BackUpVolume, _>(backup)
         .raw_endpoint::<RestoreVolume, _>(restore)
@@ -57,7 +56,7 @@ async fn inspect(daemon: Shared, Path(name): Path<String>) -> Reply {
     stream::json(&info(&daemon.engine.volumes.inspect(&name).await?))
 }
 
-/// Only cluster volumes can be changed.
+/// Rejects the update, which Docker supports only for cluster volumes.
 async fn update() -> ApiError {
     ApiError::not_implemented("cluster volumes are not supported")
 }
@@ -70,7 +69,8 @@ async fn remove(
 ) -> Reply {
     let (volumes, force) = (&daemon.engine.volumes, call.query.flag("force"));
     volumes.check_unused(&name)?;
-    // Like Docker's, `force` does not remove a volume that is in use. It overrides what only might need it.
+    // As in Docker, `force` does not remove a volume that is in use. It only overrides potential uses, such
+    // as a rollback.
     let scope = if force { Scope::Current } else { Scope::All };
     if volumes.inspect(&name).await.is_ok() {
         match daemon
@@ -91,7 +91,7 @@ async fn remove(
                     "remove {name}: volume is in use by {user}. {remedy}"
                 )));
             }
-            // No task has ever used a volume without an id.
+            // No task has ever used a volume that has no ID.
             Err(_) if force && volumes.id(&name).await.is_none() => {}
             Err(error) => return Err(unknown_users(&format!("remove volume {name}"), &error)),
         }
@@ -116,7 +116,7 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
     let pruned =
         volumes.prune_among(&filters, |name, _| names.contains(name) && !users.contains_key(name)).await?;
     daemon.cluster.report_volumes().await;
-    // Of all prune requests, only this one answers with an empty list instead of null.
+    // This is the only prune endpoint that returns an empty list instead of null.
     stream::json(&VolumesPruned {
         volumes_deleted: Some(pruned.removed),
         space_reclaimed: pruned.space_reclaimed,
@@ -148,7 +148,7 @@ async fn restore(daemon: Shared, Params(request): Params<RestoreVolume>, backup:
     stream::json(&info(&restored))
 }
 
-/// Hides the name of a service that may be another team's.
+/// Redacts the name of a dependent service unless the caller may read all services.
 pub(super) fn shown_user(principal: &Principal, user: String) -> String {
     if principal.may(&Operation::on_all(Verb::Read, Kind::Service)) {
         user
@@ -157,16 +157,17 @@ pub(super) fn shown_user(principal: &Principal, user: String) -> String {
     }
 }
 
-/// The error of a removal for which the managers could not be asked.
+/// Builds the error for a removal that could not be checked with the managers.
 pub(super) fn unknown_users(operation: &str, error: &gantry_cluster::Error) -> ApiError {
     let message = format!(
-        "{operation}: cannot find out what services need: {}. Try again when this node reaches the cluster's leader",
+        "cannot {operation}: failed to check for dependent services: {}. Try again when this node can \
+         reach the cluster's leader",
         error.message
     );
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 
-/// A volume in Docker's form.
+/// Converts a volume to Docker's API representation.
 pub(super) fn info(volume: &VolumeView) -> VolumeInfo {
     let some = |map: &std::collections::BTreeMap<String, String>| (!map.is_empty()).then(|| map.clone());
     let mut labels = some(&volume.labels);
@@ -186,7 +187,7 @@ pub(super) fn info(volume: &VolumeView) -> VolumeInfo {
     }
 }
 
-/// Docker shows whole seconds here.
+/// Truncates a timestamp to whole seconds, as Docker does for volumes.
 fn jiff_seconds(time: jiff::Timestamp) -> jiff::Timestamp {
     jiff::Timestamp::from_second(time.as_second()).unwrap_or(time)
 }

@@ -1,5 +1,5 @@
-//! Checks the list of the API's fields with a running daemon. A field with an effect appears in an
-//! inspection, and others are refused or cause a warning.
+//! Checks the API field list against a running daemon. Supported fields must appear in the inspect response,
+//! and the rest must be rejected or cause a warning.
 
 use crate::harness::{TestDaemon, TestResponse};
 use crate::list::{self, Row};
@@ -9,7 +9,8 @@ fn read(answer: &TestResponse) -> Value {
     serde_json::from_str(&answer.body).unwrap_or_default()
 }
 
-/// Compares an answer with the verdict in the list. `shown` is the matching part of an inspection.
+/// Asserts that a response matches the row's verdict. `shown` returns the relevant part of the inspect
+/// response.
 fn judge(row: &Row, answer: &TestResponse, warnings: &Value, shown: impl FnOnce() -> Value) {
     let done = (200..300).contains(&answer.status);
     let refused = matches!(answer.status, 400 | 403 | 404 | 501) && !answer.message().is_empty();
@@ -25,7 +26,7 @@ fn judge(row: &Row, answer: &TestResponse, warnings: &Value, shown: impl FnOnce(
     assert!(right, "{}\nanswer {}: {}", row.line, answer.status, answer.body);
 }
 
-/// Adds a value that the body lacks.
+/// Sets `key` in the body unless it is already present.
 fn fill(body: &mut Value, key: &str, value: Value) {
     body.as_object_mut().unwrap().entry(key).or_insert(value);
 }
@@ -60,7 +61,7 @@ fn fields_of_containers_act_or_are_told() {
         judge(&row, &answer, &read(&answer)["Warnings"], || {
             let found = read(&daemon.call("GET", "/containers/other/json", ""));
             let mut shown = found["HostConfig"].clone();
-            // An inspection shows this value under another name than the request.
+            // The inspect response uses a different field name than the request.
             shown["GantryStopTimeout"] = found["Config"]["StopTimeout"].clone();
             shown
         });
@@ -152,7 +153,7 @@ fn fields_of_networks_and_volumes_act_or_are_told() {
             let answer = daemon.call("POST", &format!("{place}/create"), &body.to_string());
             judge(&row, &answer, &read(&answer)["Warning"], || {
                 let mut shown = read(&daemon.call("GET", &format!("{place}/fields"), ""));
-                // An inspection shows this value under another name than the request.
+                // The inspect response uses a different field name than the request.
                 shown["DriverOpts"] = shown["Options"].clone();
                 shown
             });

@@ -8,30 +8,30 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Longest wait for any condition.
+/// The timeout for all waits.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A running daemon. It is killed at the end, together with its containers.
+/// A running daemon. Dropping it kills the daemon and its containers.
 pub struct TestDaemon {
     child: Child,
-    /// Folder with data, run state and log.
+    /// The directory for the daemon's data, runtime state and log.
     pub dir: tempfile::TempDir,
-    /// Name of its cgroup and nftables table.
+    /// The name of the daemon's cgroup and nftables table.
     pub name: String,
 }
 
-/// An executable that `cargo xtask test` has built and named in this variable.
+/// Returns the executable path that `cargo xtask test` stores in the environment variable.
 fn built(variable: &str) -> PathBuf {
     std::env::var_os(variable).unwrap_or_else(|| panic!("{variable} is not set: run cargo xtask test")).into()
 }
 
-/// The `gantry` executable.
+/// Returns the path of the `gantry` executable.
 pub fn gantry() -> PathBuf {
     built("GANTRY")
 }
 
 impl TestDaemon {
-    /// Starts a daemon, and waits until it answers. Needs root.
+    /// Starts a daemon and waits until it responds. Requires root.
     pub fn start(test: &str) -> Self {
         let dir = tempfile::Builder::new().prefix("gtyd-").tempdir().expect("temporary folder");
         let name = format!("gtyd-{}-{test}", std::process::id());
@@ -76,7 +76,7 @@ impl TestDaemon {
         }
     }
 
-    /// Starts the daemon again with this daemon.json.
+    /// Restarts the daemon with `settings` as its daemon.json.
     pub fn restart_with(&mut self, settings: &serde_json::Value) {
         std::fs::write(self.dir.path().join("daemon.json"), settings.to_string())
             .expect("write the settings");
@@ -92,19 +92,20 @@ impl TestDaemon {
         self.wait_ready();
     }
 
-    /// The content of its log.
+    /// Returns the contents of the daemon log.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
 
-    /// Sets the loopback link of its namespace up. A manager calls itself there.
+    /// Brings up the loopback interface in the daemon's namespace, which a manager needs to connect to
+    /// itself.
     pub fn raise_loopback(&self) {
         let target = format!("--target={}", self.child.id());
         let set = Command::new("nsenter").args([&target, "--net", "ip", "link", "set", "lo", "up"]).status();
         assert!(set.expect("nsenter").success());
     }
 
-    /// The path of its socket.
+    /// Returns the path of the API socket.
     pub fn socket(&self) -> PathBuf {
         self.dir.path().join("api.sock")
     }
@@ -119,7 +120,7 @@ impl TestDaemon {
     /// Sends bytes, closes the sending side, and reads to the end.
     pub fn raw(&self, bytes: &[u8]) -> Vec<u8> {
         let mut stream = self.connect();
-        // The daemon may answer and close the connection before it has read everything.
+        // The daemon may respond and close the connection before reading the whole request.
         let _ = stream.write_all(bytes);
         let _ = stream.shutdown(Shutdown::Write);
         let mut answer = Vec::new();
@@ -141,7 +142,7 @@ impl TestDaemon {
         .into_bytes();
         request.extend_from_slice(body);
         let mut stream = self.connect();
-        // The daemon may answer and close the connection before it has read everything.
+        // The daemon may respond and close the connection before reading the whole request.
         let _ = stream.write_all(&request);
         let mut answer = Vec::new();
         let _ = stream.read_to_end(&mut answer);
@@ -181,17 +182,18 @@ impl Drop for TestDaemon {
 }
 
 impl TestDaemon {
-    /// By design, the parent cgroups stay for the next daemon. They can be removed once they are empty.
+    /// Removes the empty parent cgroups, which the daemon deliberately leaves for its successor.
     fn remove_cgroups(&self) {
         let root = Path::new("/sys/fs/cgroup");
         let hierarchies = std::fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
         for hierarchy in hierarchies.chain([root.to_owned()]) {
-            // Most hierarchies do not have the folder.
+            // The directory does not exist in most hierarchies.
             let _ = std::fs::remove_dir(hierarchy.join(&self.name));
         }
     }
 
-    /// By design, the resolver outlives the daemon. It is found by the folder in its command line.
+    /// Kills the resolver, which deliberately outlives the daemon. It is identified by the test directory in
+    /// its command line.
     fn kill_resolver(&self) {
         let own = self.dir.path().to_string_lossy().into_owned();
         for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
@@ -210,19 +212,19 @@ impl TestDaemon {
     }
 }
 
-/// An answer.
+/// A parsed HTTP response.
 #[derive(Debug)]
 pub struct TestResponse {
     /// Status code; 0 if there was none.
     pub status: u16,
-    /// Head, in lower case.
+    /// The status line and headers, in lower case.
     pub head: String,
     /// Body, without chunked encoding.
     pub body: String,
 }
 
 impl TestResponse {
-    /// Parses an answer.
+    /// Parses a raw HTTP response.
     pub fn parse(bytes: &[u8]) -> Self {
         let text = String::from_utf8_lossy(bytes).into_owned();
         let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
@@ -232,7 +234,7 @@ impl TestResponse {
         Self { status, head, body }
     }
 
-    /// The message of an error response.
+    /// Returns the message of an error response.
     pub fn message(&self) -> String {
         let value: serde_json::Value = serde_json::from_str(&self.body).unwrap_or_default();
         value["message"].as_str().unwrap_or_default().to_owned()
@@ -250,7 +252,7 @@ fn unchunk(mut text: &str) -> String {
     out
 }
 
-/// A tar archive with /bin/busybox and the links that tests need.
+/// Builds a tar archive with /bin/busybox and the symlinks that tests need.
 pub fn busybox_tar() -> Vec<u8> {
     let mut out = Vec::new();
     let busybox = std::fs::read("/bin/busybox").expect("/bin/busybox (package busybox-static)");

@@ -1,12 +1,12 @@
-//! Reads the list of the API's fields with a verdict on each (`fields.txt`).
+//! Parses `fields.txt`, which lists every API field with a verdict on how it is handled.
 
 use serde_json::{Value, json};
 
-/// A line of the list.
+/// A row of `fields.txt`.
 pub struct Row {
-    /// `acts`, `warned` and so on.
+    /// How the field is handled, such as `acts` or `warned`.
     pub verdict: &'static str,
-    /// The keys that lead from the body to the value.
+    /// The path of the field within the request body.
     path: Vec<&'static str>,
     /// A value that differs from the default.
     value: Value,
@@ -14,7 +14,7 @@ pub struct Row {
     pub line: &'static str,
 }
 
-/// The lines about one request.
+/// Returns the rows for one request.
 pub fn about(request: &str) -> Vec<Row> {
     let all = include_str!("fields.txt");
     let part = all.split("\n== ").find_map(|part| part.strip_prefix(request)?.strip_prefix('\n'));
@@ -33,12 +33,12 @@ fn row(line: &'static str) -> Row {
 }
 
 impl Row {
-    /// A body that contains only this value.
+    /// Builds a request body that contains only this row's value.
     pub fn body(&self) -> Value {
         self.path.iter().rev().fold(self.value.clone(), |value, key| json!({ *key: value }))
     }
 
-    /// The paths of all innermost keys.
+    /// Returns the paths of all leaf keys.
     pub fn keys(&self) -> Vec<Vec<String>> {
         let mut found = Vec::new();
         leaves(&self.body(), &mut Vec::new(), &mut found);
@@ -62,7 +62,7 @@ fn leaves(value: &Value, path: &mut Vec<String>, found: &mut Vec<Vec<String>>) {
     }
 }
 
-/// Whether `whole` contains everything in `part`.
+/// Returns whether `whole` contains everything in `part`.
 pub fn has(whole: &Value, part: &Value) -> bool {
     match (whole, part) {
         (Value::Object(whole), Value::Object(part)) => {

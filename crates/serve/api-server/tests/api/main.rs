@@ -1,5 +1,5 @@
-//! Tests of the API over its socket, with raw HTTP: versions, refusals, bad input, hijacking. They need root,
-//! because the daemon makes namespaces, bridges and cgroups, and fail without it.
+//! Raw HTTP tests of the API socket: versioning, error responses, malformed input and hijacking. They fail
+//! without root, because the daemon creates namespaces, bridges and cgroups.
 
 mod fields;
 mod harness;
@@ -88,8 +88,7 @@ fn bad_bodies_and_bytes_are_refused_and_the_daemon_lives() {
             _ => vec![0; 64],
         };
         for byte in bytes.iter_mut() {
-            // A linear congruential generator is random enough to damage bytes, and gives the same result in
-            // each run.
+            // A linear congruential generator is deterministic, and random enough for corrupting bytes.
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             if round >= 8 && seed >> 61 == 0 {
                 *byte = (seed >> 32) as u8;
@@ -211,7 +210,7 @@ fn a_connection_is_hijacked_with_and_without_upgrade() {
         let mut frame = [0; 14];
         stream.read_exact(&mut frame).unwrap();
         assert_eq!(&frame, b"\x01\0\0\0\0\0\0\x06hello\n");
-        // Closing the sending side ends only the input. The output still comes.
+        // A half-close ends only stdin. Output is still delivered.
         stream.shutdown(std::net::Shutdown::Write).unwrap();
         let mut rest = Vec::new();
         stream.read_to_end(&mut rest).unwrap();

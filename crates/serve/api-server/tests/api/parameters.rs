@@ -1,4 +1,4 @@
-//! Each query parameter of the API is read by its handler, or the client is told.
+//! Tests that every query parameter is either read by its handler or reported in a warning.
 
 use crate::harness::{TestDaemon, busybox_tar};
 use serde_json::Value;
@@ -44,7 +44,7 @@ fn parameters_are_read_or_listed() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Replaces each `<PATH#POINTER>` with a part of the answer to `GET PATH`.
+/// Replaces each `<PATH#POINTER>` with the value at that JSON pointer in the response to `GET PATH`.
 fn complete(daemon: &TestDaemon, target: &str) -> String {
     let part = |part: &str| {
         let Some((path, pointer)) = part.split_once('#') else { return part.replace("{}", "%7B%7D") };

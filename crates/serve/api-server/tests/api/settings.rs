@@ -1,9 +1,9 @@
-//! Settings of dockerd that take something away from containers or clients.
+//! Tests for dockerd settings that restrict containers or clients.
 
 use crate::harness::TestDaemon;
 use serde_json::{Value, json};
 
-/// Runs a container to its end, and returns its output.
+/// Runs a container to completion and returns its output.
 fn output(daemon: &TestDaemon, container: &str) -> String {
     let started = daemon.call("POST", &format!("/containers/{container}/start"), "");
     assert_eq!(started.status, 204, "{}", started.body);

@@ -1,4 +1,5 @@
-//! `GET /gantry/whoami` and `GET /gantry/can-i?verb=&kind=&name=&label=&user=&socket=`. Every node answers by itself.
+//! `GET /gantry/whoami` and `GET /gantry/can-i?verb=&kind=&name=&label=&user=&socket=`. Every node serves
+//! both locally.
 
 use crate::daemon::{Daemon, Shared};
 use gantry_auth::resource::ResourceParam;
@@ -48,7 +49,7 @@ pub async fn can_i(
     if !kind.verbs().contains(&verb) {
         let verbs: Vec<&str> = kind.verbs().iter().map(|verb| verb.as_str()).collect();
         return Err(ApiError::bad_request(format!(
-            "nothing needs {verb},kind={kind}: the verbs for {kind} are {}",
+            "invalid permission {verb},kind={kind}: the verbs for {kind} are {}",
             verbs.join(", ")
         )));
     }
@@ -59,7 +60,7 @@ pub async fn can_i(
     if other.is_some() {
         asker.require(&Operation::on_all(Verb::Read, Kind::Rights))?;
     }
-    // A question is no attempt, so it has a visit that never reaches the log.
+    // An access review is not an actual attempt, so it uses an audit event that is never logged.
     let audit_event = AuditEvent::new(&daemon.authorizer.audit, asker.audit_event.source, "");
     let outcome =
         match Principal::new(&daemon.authorizer, other.unwrap_or(asker.identity), &asker.by, audit_event) {
@@ -78,7 +79,7 @@ pub async fn can_i(
     }
 }
 
-/// Decides as a request would be decided. A thing that exists has its own labels.
+/// Runs the same authorization check as a real request. An existing resource is checked with its own labels.
 async fn attempt(
     daemon: &Daemon,
     principal: &Principal,
@@ -117,7 +118,7 @@ async fn attempt(
             principal.own(kind, name, &mut labels, None)
         }
         (Verb::Read, Kind::Node | Kind::Setting) => principal.require_some(verb, kind),
-        // Lists show what a client may see.
+        // Lists are filtered, so access to any resource of the kind is enough.
         (Verb::Read, _) if kind.is_workload() && name.is_empty() && labels.is_empty() => {
             principal.require_some(verb, kind)
         }

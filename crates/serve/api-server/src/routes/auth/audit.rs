@@ -1,4 +1,5 @@
-//! `GET /gantry/audit?since=&until=&limit=&filters=`: the audit log. A manager answers with that of all nodes, unless `local=1`.
+//! `GET /gantry/audit?since=&until=&limit=&filters=`: the audit log. A manager merges the logs of all nodes
+//! unless `local=1` is set.
 
 use crate::daemon::Shared;
 use gantry_api::time::parse_bound;
@@ -14,9 +15,9 @@ use std::time::Duration;
 
 const FILTERS: [&str; 6] = ["user", "verb", "kind", "name", "node", "outcome"];
 const OUTCOMES: [&str; 4] = ["begun", "done", "failed", "refused"];
-/// How many lines there are: unless the client says otherwise, and at most.
+/// The default and maximum number of entries in a response.
 const LINE_LIMITS: (usize, usize) = (100, 100_000);
-/// How long another node may take.
+/// The timeout for fetching another node's audit log.
 const NODE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub async fn read(daemon: Shared, uri: Uri, request: ReadAuditLog) -> Result<AuditPage, ApiError> {
@@ -30,7 +31,7 @@ pub async fn read(daemon: Shared, uri: Uri, request: ReadAuditLog) -> Result<Aud
     let bound = |text: Option<String>| parse_bound(&text.unwrap_or_default(), Timestamp::now());
     let (since, until) = (bound(request.since)?, bound(request.until)?);
     let most = request.limit.unwrap_or(LINE_LIMITS.0).min(LINE_LIMITS.1);
-    // Lines name the sort of record, which is more than grants do.
+    // Audit entries carry the specific record type, whereas grants have one kind for all RBAC records.
     if filters.values("kind").any(|kind| kind == Kind::Rights.as_str()) {
         ["user", "password", "group", "role", "token", "provider"]
             .into_iter()
@@ -47,7 +48,7 @@ pub async fn read(daemon: Shared, uri: Uri, request: ReadAuditLog) -> Result<Aud
         .map_err(std::io::Error::other)
         .flatten();
     let lines = lines.map_err(|error| {
-        ApiError::internal(format!("read the audit log of node {}: {error}", daemon.name))
+        ApiError::internal(format!("failed to read the audit log of node {}: {error}", daemon.name))
     })?;
     let mut excerpt = AuditPage { lines, warnings: Vec::new() };
     if let Some(state) =

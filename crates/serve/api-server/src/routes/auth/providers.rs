@@ -1,4 +1,4 @@
-//! Providers of OpenID Connect, and logging in at them.
+//! OpenID Connect providers and the login flow.
 
 use super::records::{ApiRecord, audit_change, current, edit, find};
 use crate::daemon::Shared;
@@ -22,7 +22,8 @@ pub async fn create(
     edit(&daemon, vec![Step::Create(provider.into())]).await
 }
 
-/// The issuer stays. At another one, the same subjects would be other people.
+/// Updates a provider. The issuer is immutable, because the same subjects would identify different users at
+/// another issuer.
 pub async fn update(
     daemon: Shared,
     audit_event: AuditEvent,
@@ -33,7 +34,8 @@ pub async fn update(
     let (entry, old) = find::<Provider>(&policy, &name)?;
     if (&provider.name, &provider.issuer) != (&old.name, &old.issuer) {
         return Err(ApiError::bad_request(format!(
-            "the provider {name} keeps its name and its issuer, because its users depend on them: create another one"
+            "cannot change the name or issuer of provider {name}: its users depend on them; create a new \
+             provider instead"
         )));
     }
     provider.keep(old);

@@ -1,4 +1,4 @@
-//! What the endpoints of all sorts of records share.
+//! Generic handlers and helpers for all RBAC record types.
 
 use crate::daemon::{Daemon, Shared};
 use gantry_auth::AuditEvent;
@@ -11,15 +11,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
-/// A sort of record that the API shows.
+/// An RBAC record type that the API exposes.
 pub trait ApiRecord: RecordType + Default + Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// Takes the secrets out, and adds what follows from other records.
+    /// Redacts secrets and adds fields derived from other records.
     fn show(_shown: &mut RecordView<Self>, _: &Daemon, _: &Policy) {}
 
-    /// Gives a client's record what clients can't see or choose.
+    /// Copies the fields that clients cannot read or set from the stored record.
     fn keep(&mut self, _old: &Self) {}
 
-    /// Those that always exist.
+    /// Returns the built-in records of this type.
     fn built_in() -> Vec<Self> {
         Vec::new()
     }
@@ -54,7 +54,8 @@ impl ApiRecord for Provider {
         shown.record.client_secret.clear();
     }
 
-    /// The secret does not go to another issuer.
+    /// Keeps the client secret only if the issuer and client ID are unchanged, so that it is never sent to
+    /// another issuer.
     fn keep(&mut self, old: &Self) {
         if self.client_secret.is_empty() && (&self.issuer, &self.client_id) == (&old.issuer, &old.client_id) {
             self.client_secret.clone_from(&old.client_secret);
@@ -78,7 +79,7 @@ impl ApiRecord for Socket {
     }
 }
 
-/// The rules, with every edit that was acknowledged before.
+/// Returns the current policy, including every acknowledged edit.
 pub async fn current(daemon: &Daemon) -> Result<Arc<Policy>, ApiError> {
     if daemon.cluster.is_inactive() {
         return Ok(Arc::default());
@@ -87,7 +88,7 @@ pub async fn current(daemon: &Daemon) -> Result<Arc<Policy>, ApiError> {
     gantry_auth::policy(&daemon.authorizer)
 }
 
-/// A record for a client.
+/// Converts a record to its API representation.
 pub fn shown<S: ApiRecord>(daemon: &Daemon, policy: &Policy, (entry, record): (&Entry, &S)) -> RecordView<S> {
     let mut shown = RecordView {
         record: record.clone(),
@@ -99,13 +100,10 @@ pub fn shown<S: ApiRecord>(daemon: &Daemon, policy: &Policy, (entry, record): (&
     shown
 }
 
-/// A record, or the error that it does not exist.
+/// Looks up a stored record by name. Fails if the record is built in or does not exist.
 pub fn find<'p, S: ApiRecord>(policy: &'p Policy, name: &str) -> Result<(&'p Entry, &'p S), ApiError> {
     if S::built_in().iter().any(|one| one.name() == name) {
-        return Err(ApiError::bad_request(format!(
-            "the {} {name} is built in, and can't be changed",
-            S::NOUN
-        )));
+        return Err(ApiError::bad_request(format!("{} {name} is built in and cannot be changed", S::NOUN)));
     }
     policy.entry(name).ok_or_else(|| ApiError::not_found(EditError::Missing(S::key(name)).to_string()))
 }
@@ -128,12 +126,12 @@ pub async fn inspect<S: ApiRecord>(daemon: Shared, name: String) -> Result<Recor
     Ok(shown(&daemon, &policy, find::<S>(&policy, &name)?))
 }
 
-/// Notes a change for the audit log.
+/// Sets the verb and target of the audit event.
 pub fn audit_change<S: RecordType>(audit_event: &AuditEvent, verb: Verb, name: &str) {
     audit_event.is_about(verb.as_str(), S::NOUN, name);
 }
 
-/// Notes a record that is written.
+/// Sets the verb and target of the audit event, and attaches a summary of the written record.
 pub fn audit_result<S: RecordType>(audit_event: &AuditEvent, verb: Verb, record: &S) {
     audit_change::<S>(audit_event, verb, record.name());
     audit_event.has_result(&record.clone().into().summary());
@@ -154,7 +152,7 @@ pub async fn create<S: ApiRecord>(
     edit(&daemon, vec![Step::Create(record.into())]).await
 }
 
-/// Replaces a record. With the parameter `version`, only if it still has that.
+/// Replaces a record. If `version` is set, it must match the stored version.
 pub async fn update<S: ApiRecord>(
     daemon: Shared,
     audit_event: AuditEvent,
@@ -165,7 +163,7 @@ pub async fn update<S: ApiRecord>(
     audit_change::<S>(&audit_event, Verb::Update, &name);
     if record.name() != name {
         return Err(ApiError::bad_request(format!(
-            "the {} {name} can't be renamed to {:?}",
+            "{} {name} cannot be renamed to {:?}",
             S::NOUN,
             record.name()
         )));

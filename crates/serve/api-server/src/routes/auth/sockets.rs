@@ -1,4 +1,4 @@
-//! Scoped sockets. One that a user makes never has more rights than that user.
+//! Scoped sockets. A socket never has more permissions than the user who created it.
 
 use super::records::{self, audit_change, audit_result, current, edit, find, shown};
 use crate::daemon::Shared;
@@ -11,7 +11,7 @@ use gantry_rbac::record::{RecordType, Socket};
 use gantry_rbac::{Identity, Kind, Operation, Verb};
 use std::time::Duration;
 
-/// How long the answer waits for the socket of this node.
+/// How long a create request waits for this node to open the socket.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn is_own(principal: &Principal, socket: &Socket) -> bool {
@@ -47,12 +47,13 @@ pub async fn inspect(
     Ok(shown(&daemon, &policy, found))
 }
 
-/// A socket has the rights of its user and no end, whatever the token or socket has with which it was asked for.
+/// Rejects restricted callers that use a token or socket. A socket has its user's permissions and never
+/// expires, so it would escape the limits of those credentials.
 fn refuse_tokens(principal: &Principal) -> Result<(), ApiError> {
     if !principal.is_interactive() && !principal.is_unlimited() {
         let name = principal.name();
         return Err(ApiError::denied(format!(
-            "{name} may not make or change a socket with a token or through a socket. Log in for that"
+            "{name} may not create or update a socket with a token or through a socket; log in first"
         )));
     }
     Ok(())
@@ -70,7 +71,7 @@ pub async fn create(
     audit_result(&principal.audit_event, Verb::Create, &socket);
     refuse_tokens(&principal)?;
     principal.require(&Operation::named(Verb::Create, Kind::Socket, &name))?;
-    // The sockets of an administrator stay when that person leaves.
+    // An administrator's sockets have no owner, so that they survive the removal of that user.
     let user = principal
         .permissions
         .user
@@ -82,7 +83,7 @@ pub async fn create(
     let opened = tokio::time::timeout(OPEN_TIMEOUT, daemon.authorizer.sockets.opened(&name)).await;
     if let Ok(Err(reason)) = opened {
         return Err(ApiError::internal(format!(
-            "the socket {name} is stored, but this node can't {reason}. It tries again"
+            "socket {name} was saved, but this node failed to {reason}; the node will retry"
         )));
     }
     let policy = current(&daemon).await?;
@@ -97,7 +98,7 @@ pub async fn update(
     audit_change::<Socket>(&principal.audit_event, Verb::Update, &name);
     refuse_tokens(&principal)?;
     principal.require(&Operation::named(Verb::Update, Kind::Socket, &name))?;
-    // Whoever widens another's socket gives rights away that may not be the own ones.
+    // Widening another user's socket can grant permissions that the caller does not have.
     if !is_own(&principal, find::<Socket>(&*current(&daemon).await?, &name)?.1) {
         principal.require(&Operation::on_all(Verb::Update, Kind::Rights))?;
     }

@@ -1,4 +1,5 @@
-//! Tokens and sessions. A user has its own ones in hand. Those of others need rights of the kind `rights`.
+//! Tokens and sessions. Users manage their own. Managing those of other users requires permissions on the
+//! kind `rights`.
 
 use super::records::{audit_change, current, edit, find, shown};
 use crate::daemon::Shared;
@@ -14,7 +15,7 @@ use gantry_rbac::{Identity, Kind, Operation, Verb};
 use std::time::Duration;
 
 const SECS_PER_DAY: u64 = 24 * 60 * 60;
-/// The lifetime of a token in seconds: unless the client says otherwise, and at most.
+/// The default and maximum token lifetime in seconds.
 const TTL_LIMITS: (u64, u64) = (30 * SECS_PER_DAY, 5 * 366 * SECS_PER_DAY);
 
 fn is_own(principal: &Principal, token: &Token) -> bool {
@@ -47,7 +48,7 @@ pub async fn create(
     audit_change::<Token>(&principal.audit_event, Verb::Create, user);
     if user.is_empty() {
         return Err(ApiError::bad_request(format!(
-            "a token needs a user, and {} is none: use --user",
+            "a token must belong to a user, and {} is not a user; use --user",
             principal.name()
         )));
     }
@@ -56,16 +57,16 @@ pub async fn create(
         principal.require(&any)?;
     } else if !principal.is_interactive() && !principal.may(&any) {
         return Err(ApiError::denied(
-            "a token or a socket can't make a token. Log in for that: gantry login --cluster",
+            "cannot create a token with a token or through a socket; log in first: gantry login --cluster",
         ));
     }
-    // A provider does not tell when it disables a user.
+    // Providers do not notify us when they disable a user, so their users get a shorter maximum lifetime.
     let is_guest = find::<User>(&*current(&daemon).await?, user)?.1.origin.is_some();
     let most = if is_guest { TTL_LIMITS.0 } else { TTL_LIMITS.1 };
     let lifetime = if wanted.lifetime == 0 { TTL_LIMITS.0 } else { wanted.lifetime };
     if lifetime > most {
         return Err(ApiError::bad_request(format!(
-            "invalid lifetime: a token of {user} may last {} days",
+            "invalid lifetime: the maximum for user {user} is {} days",
             most / SECS_PER_DAY
         )));
     }
@@ -94,7 +95,7 @@ pub async fn remove(
     edit(&daemon, vec![Step::Remove(Token::key(&id))]).await
 }
 
-/// Gives a session for a password.
+/// Verifies a password and opens a session.
 pub async fn login(
     daemon: Shared,
     audit_event: AuditEvent,

@@ -24,7 +24,7 @@ pub async fn create(
     edit(&daemon, steps.collect()).await
 }
 
-/// With `force`, also the last one.
+/// Removes a user. Removing the last one requires `force`.
 pub async fn remove(
     daemon: Shared,
     principal: Principal,
@@ -36,7 +36,7 @@ pub async fn remove(
     edit(&daemon, steps.collect()).await
 }
 
-/// Its users leave it.
+/// Removes a group and all its memberships.
 pub async fn remove_group(
     daemon: Shared,
     audit_event: AuditEvent,
@@ -52,7 +52,8 @@ pub async fn remove_group(
     edit(&daemon, left.chain([Step::Remove(Group::key(&name))]).collect()).await
 }
 
-/// A user may change its own password if it knows the present one. The user's sessions end.
+/// Sets a user's password and revokes their sessions. Users may change their own password if they supply the
+/// current one.
 pub async fn set_password(
     daemon: Shared,
     principal: Principal,
@@ -74,7 +75,7 @@ pub async fn set_password(
     let policy = current(&daemon).await?;
     if let Some(origin) = &find::<User>(&policy, &name)?.1.origin {
         return Err(ApiError::bad_request(format!(
-            "the user {name} logs in at the provider {}, and has no password here",
+            "user {name} logs in through provider {} and has no local password",
             origin.provider
         )));
     }

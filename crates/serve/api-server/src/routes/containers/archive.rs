@@ -10,7 +10,7 @@ use gantry_engine::{Change, ChangeKind};
 use gantry_http_server::{ApiError, Reply, RequestContext, body, stream};
 use http::{HeaderValue, StatusCode};
 
-/// Header with information about the path.
+/// The response header that carries the path's metadata.
 const STAT_HEADER: &str = "x-docker-container-path-stat";
 
 pub(super) async fn changes(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
@@ -23,12 +23,12 @@ pub(super) async fn changes(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
     stream::json(&(!answer.is_empty()).then_some(answer))
 }
 
-/// Paths in every container on which something is mounted. Docker keeps them in a separate layer and never
-/// lists them.
+/// Mount points that exist in every container. Docker keeps them in a separate layer and never lists them as
+/// changes.
 const MOUNT_POINTS: [&str; 8] =
     ["/.dockerenv", "/dev", "/etc/hostname", "/etc/hosts", "/etc/mtab", "/etc/resolv.conf", "/proc", "/sys"];
 
-/// Removes the mount points from the list, and folders that changed only because of them.
+/// Filters out the standard mount points, and directories that changed only because of them.
 fn without_mount_points(changes: Vec<Change>) -> Vec<Change> {
     let ours = |path: &str| {
         MOUNT_POINTS.iter().any(|point| {

@@ -1,4 +1,4 @@
-//! Attach: the connection becomes the container's stdio.
+//! Container attach, which hijacks the connection for the container's stdio.
 
 use crate::daemon::Shared;
 use axum::body::Body;
@@ -19,7 +19,7 @@ pub(super) async fn attach(
     hijack.respond(attachment, at_end, call.since(42), body)
 }
 
-/// Attach over a WebSocket, for web pages with a terminal.
+/// Attaches over a WebSocket, for browser-based terminals.
 pub(super) async fn websocket(
     daemon: Shared,
     PinnedId(id): PinnedId,
@@ -57,10 +57,10 @@ fn options(call: &RequestContext) -> Result<AttachOptions, ApiError> {
     })
 }
 
-/// Parses `ctrl-p,ctrl-q` or `a,b`: the keys that end an attachment.
+/// Parses a detach key sequence such as `ctrl-p,ctrl-q` or `a,b`.
 pub(crate) fn detach_keys(text: &str) -> Result<Vec<u8>, ApiError> {
     let bad = |part: &str| {
-        ApiError::bad_request(format!("Invalid escape keys ({text}) provided: {part:?} is no key"))
+        ApiError::bad_request(format!("Invalid escape keys ({text}) provided: {part:?} is not a valid key"))
     };
     text.split(',')
         .map(|part| match (part.as_bytes(), part.strip_prefix("ctrl-").map(str::as_bytes)) {

@@ -1,4 +1,4 @@
-//! The life cycle of a container: start, stop, kill, pause, wait, remove.
+//! Container lifecycle endpoints: start, stop, kill, pause, wait and remove.
 
 use crate::daemon::{Daemon, Shared};
 use axum::extract::Path;
@@ -21,7 +21,8 @@ pub(super) async fn start(
 ) -> Reply {
     if has_body(&headers) {
         return Err(ApiError::bad_request(
-            "starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24",
+            "starting container with non-empty request body was deprecated since API v1.22 and removed in \
+             v1.24",
         ));
     }
     if call.query.text("checkpoint").is_some() {
@@ -32,14 +33,16 @@ pub(super) async fn start(
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-/// Refuses to start a task's container ahead of its node, which may be waiting for another writer of the same data.
+/// Rejects a manual start of a task container that its node has not started yet. The node may be waiting for
+/// another writer of the same data to exit.
 fn check_not_prepared(daemon: &Daemon, id: &str) -> Result<(), ApiError> {
     let view = daemon.engine.containers.get(id)?;
     let labels = &view.spec.program.labels;
     let is_prepared = labels.contains_key(LABEL_TASK_ID) && view.state.status == ContainerStatus::Created;
     let Some(service) = labels.get(LABEL_SERVICE_NAME).filter(|_| is_prepared) else { return Ok(()) };
     Err(ApiError::conflict(format!(
-        "cannot start container {}: service {service} starts its own containers. See what it waits for with `gantry service ps {service}`",
+        "cannot start container {}: service {service} starts its own containers; run `gantry service ps \
+         {service}` to see why it is waiting",
         view.name
     )))
 }
@@ -55,15 +58,15 @@ pub(super) async fn restart(daemon: Shared, PinnedId(id): PinnedId, call: Reques
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-/// Old clients send a `HostConfig` here. Ignoring it would start the container with other settings than
-/// requested. `null` and `{}` request nothing.
+/// Returns whether the request has a body beyond `null` or `{}`. Old clients send a `HostConfig`, and
+/// ignoring it would start the container with the wrong settings.
 fn has_body(headers: &HeaderMap) -> bool {
     let length =
         headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     length.map_or(headers.contains_key(header::TRANSFER_ENCODING), |length| length > 7)
 }
 
-/// The parameter `t` in seconds. A negative value means no limit.
+/// Parses the stop timeout parameter `t`, in seconds. A negative value means no limit.
 fn timeout(call: &RequestContext) -> Result<Option<StopTimeout>, ApiError> {
     Ok(call.query.number("t")?.map(StopTimeout::from_seconds))
 }
@@ -89,12 +92,13 @@ pub(super) async fn resize(daemon: Shared, PinnedId(id): PinnedId, call: Request
     stream::empty(StatusCode::OK)
 }
 
-/// The parameters `h` and `w`: rows and columns.
+/// Parses the parameters `h` and `w` into rows and columns.
 pub(crate) fn size(call: &RequestContext) -> Result<(u16, u16), ApiError> {
     Ok((side(call, "h", "height")?, side(call, "w", "width")?))
 }
 
-/// A whole number of 32 bits, with Docker's parsing rules and error messages. The kernel uses only 16 bits.
+/// Parses a terminal dimension as a `u32`, with Docker's rules and error messages, and clamps it to the
+/// kernel's 16 bits.
 fn side(call: &RequestContext, name: &str, means: &str) -> Result<u16, ApiError> {
     use std::num::IntErrorKind::{NegOverflow, PosOverflow};
     let text = call.query.get(name).unwrap_or_default();
@@ -115,15 +119,14 @@ pub(super) async fn remove(daemon: Shared, PinnedId(id): PinnedId, call: Request
     };
     let found = daemon.engine.containers.get(&id)?;
     match daemon.engine.containers.remove(found.id.as_str(), options).await {
-        // The container existed a moment ago. This request killed it, and then its own auto-remove was
-        // faster.
+        // This request killed the container, and auto-remove deleted it first.
         Err(error) if options.force && error.kind() == ErrorKind::NotFound => {}
         result => result?,
     }
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-/// `docker rm --link CONTAINER/ALIAS`.
+/// Handles `docker rm --link CONTAINER/ALIAS`.
 pub(super) async fn remove_link(
     daemon: Shared,
     Path((id, alias)): Path<(String, String)>,
@@ -137,8 +140,8 @@ pub(super) async fn remove_link(
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-/// Sends the head of the answer at once, so that the client knows that it will miss nothing from now on, and
-/// the body at the end.
+/// Waits for a container. The response headers are sent immediately to confirm that the wait is registered,
+/// and the body follows when the condition is met.
 pub(super) async fn wait(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let condition = match call.query.text("condition") {
         None | Some("not-running") => WaitCondition::NotRunning,
@@ -150,7 +153,7 @@ pub(super) async fn wait(daemon: Shared, PinnedId(id): PinnedId, call: RequestCo
     let id = daemon.engine.containers.get(&id).map_or(id, |view| view.id.to_string());
     let answer = async move {
         let ended = wait.done().await;
-        // The output of a container that is gone may still be on its way. One that never ran has none.
+        // A removed container may still have output in flight. A container that never ran has none.
         let end =
             daemon.engine.containers.get(&id).map_or(Some(Timestamp::now()), |view| view.state.finished_at);
         if let Some(end) = end {

@@ -1,4 +1,4 @@
-//! Logs: lines of the log file, with the same framing as attached output.
+//! Container logs, with the same framing as attached output.
 
 use crate::daemon::Shared;
 use bytes::{Bytes, BytesMut};
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 pub(super) async fn logs(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
     let container = daemon.engine.containers.get(&id)?;
     let mut options = options(&call)?;
-    // The engine would wait for the first start. Docker doesn't, and a start that has failed may never be repeated.
+    // The engine would wait for the first start. Docker does not, and a failed start may never be retried.
     options.follow &= container.state.status != ContainerStatus::Created;
     let shape = LineFormat {
         tty: container.spec.tty,
@@ -29,7 +29,7 @@ pub(super) async fn logs(daemon: Shared, PinnedId(id): PinnedId, call: RequestCo
     };
     let lines = daemon.engine.processes.logs(container.id.as_str(), options).await?;
     let content_type = if shape.tty || !call.since(42) { stream::RAW } else { stream::MULTIPLEXED };
-    // Available lines are sent together, because a chunk for each line costs more than the line itself.
+    // Batch the available lines, because the per-chunk overhead exceeds the cost of a line.
     let chunks = lines.ready_chunks(MAX_LINES_PER_CHUNK).flat_map(move |lines| {
         let size = lines.iter().flatten().map(|line| line.bytes.len() + HEADER_LEN).sum();
         let (mut bytes, mut lost) = (BytesMut::with_capacity(size), None);
@@ -48,7 +48,7 @@ pub(super) async fn logs(daemon: Shared, PinnedId(id): PinnedId, call: RequestCo
     Ok(stream::chunks(content_type, chunks))
 }
 
-/// Most lines in one chunk of the answer.
+/// The maximum number of log lines per response chunk.
 const MAX_LINES_PER_CHUNK: usize = 256;
 
 fn options(call: &RequestContext) -> Result<LogOptions, ApiError> {
@@ -68,12 +68,13 @@ fn options(call: &RequestContext) -> Result<LogOptions, ApiError> {
     }
 }
 
-/// A number of lines; anything else (`all`, empty, negative) means all of them.
+/// Parses the `tail` line count. Returns `None`, meaning all lines, for any other value (`all`, empty,
+/// negative).
 pub(crate) fn tail(text: &str) -> Option<usize> {
     text.parse().ok()
 }
 
-/// The output of `--details`: the labels and variables that the log options name.
+/// Formats the `--details` prefix from the labels and environment variables that the log options select.
 fn details(program: &ProcessConfig, options: &BTreeMap<String, String>) -> String {
     let (options, env, labels) = (options.clone(), program.env.clone(), program.labels.clone());
     let shown = Origin { options, env, labels, ..Origin::default() }.attributes().unwrap_or_default();
@@ -87,7 +88,7 @@ struct LineFormat {
 }
 
 impl LineFormat {
-    /// Appends a line to an answer.
+    /// Appends an encoded log line to the response buffer.
     fn encode(&self, line: &LogLine, answer: &mut BytesMut) {
         let time = self.timestamps.then(|| timestamp(line.time));
         let words = time.iter().chain(&self.details);
@@ -103,12 +104,12 @@ impl LineFormat {
     }
 }
 
-/// Output for a client: raw for a terminal, otherwise as a frame.
+/// Wraps output in a multiplexed stream frame, or leaves it raw for a TTY.
 pub(crate) fn frame_or_raw(tty: bool, stream: Std, bytes: Bytes) -> Bytes {
     if tty { bytes } else { frame_of(stream, &bytes) }
 }
 
-/// A timestamp with all nine digits, so that lines are aligned.
+/// Formats a timestamp with all nine fractional digits, so that lines are aligned.
 pub(crate) fn timestamp(time: Timestamp) -> String {
     format!("{time:.9}")
 }

@@ -1,5 +1,5 @@
-//! The ports of the routing mesh at which this node answers for an application's containers. Docker shows none for
-//! containers of services, but whoever runs an application looks for them there.
+//! Adds this node's routing mesh ports to the API view of application containers. Docker shows no ports for
+//! service containers, but Compose users expect to find them there.
 
 use crate::daemon::Daemon;
 use gantry_api::config::PortBinding;
@@ -10,7 +10,7 @@ use gantry_model::container::ContainerStatus;
 use gantry_model::overlay::IngressPort;
 use std::net::IpAddr;
 
-/// The ports that lead to a container.
+/// Returns the routing mesh ports that forward to a running application container.
 fn ports(daemon: &Daemon, container: &ContainerView) -> Vec<IngressPort> {
     let runs = container.state.status == ContainerStatus::Running;
     if !runs || !container.spec.program.labels.contains_key(LABEL_PROJECT) {
@@ -26,11 +26,11 @@ fn address(port: &IngressPort) -> String {
     port.host_ip.map_or_else(|| "0.0.0.0".to_owned(), |ip| ip.to_string())
 }
 
-/// Adds them to a line of a list.
+/// Adds the routing mesh ports to a container list entry.
 pub fn add_to_summary(daemon: &Daemon, container: &ContainerView, to: &mut ContainerSummary) {
     for port in ports(daemon, container) {
         let kind = port.protocol.to_string();
-        // The image may have exposed it.
+        // Drop the unpublished entry in case the image also exposes the port.
         to.ports
             .retain(|old| old.public_port.is_some() || old.private_port != port.target || old.r#type != kind);
         to.ports.push(Port {
@@ -42,7 +42,7 @@ pub fn add_to_summary(daemon: &Daemon, container: &ContainerView, to: &mut Conta
     }
 }
 
-/// Adds them to an inspection, as what was asked for and as what is.
+/// Adds the routing mesh ports to an inspect response, as both requested and actual bindings.
 pub fn add_to_inspection(daemon: &Daemon, container: &ContainerView, to: &mut ContainerInspect) {
     for port in ports(daemon, container) {
         let binding = PortBinding { host_ip: address(&port), host_port: port.published.to_string() };

@@ -64,12 +64,12 @@ fn response(container: &ContainerView, now: &Stats, before: Option<&Stats>) -> S
     }
 }
 
-/// What a container has used between two readings.
+/// Computes a container's resource usage between two samples.
 fn qos_usage(class: &QosClass, now: &Stats, before: &Stats) -> QosClassUsage {
     let seconds = now.read.duration_since(before.read).as_secs_f64().max(0.001);
     let rate =
         |count: &dyn Fn(&Stats) -> u64| (count(now).saturating_sub(count(before)) as f64 / seconds) as u64;
-    // A disk's limits count for each disk, and for reading and writing apart.
+    // Disk limits apply per device, and separately to reads and writes.
     let of_disks = |counts: [fn(&engine_stats::BlkioEntry) -> u64; 2]| {
         let of = |stats: &Stats, disk: (u64, u64), count: fn(&engine_stats::BlkioEntry) -> u64| {
             stats.blkio.iter().find(|one| (one.major, one.minor) == disk).map_or(0, count)

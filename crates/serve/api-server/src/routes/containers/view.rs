@@ -1,4 +1,4 @@
-//! Turns the engine's view of a container into Docker's list entries and inspections.
+//! Converts the engine's view of a container to Docker's list and inspect responses.
 
 use crate::daemon::Daemon;
 use gantry_api::config::{EndpointSettings, PortBinding, PortMap, endpoint_settings};
@@ -20,7 +20,7 @@ type PublishedPorts = BTreeMap<container::Port, Vec<BoundAddress>>;
 /// Name of the storage driver in the API.
 pub const STORAGE_DRIVER: &str = "overlayfs";
 
-/// An entry of a list.
+/// Builds a container list entry.
 pub fn summary(daemon: &Daemon, container: &ContainerView) -> ContainerSummary {
     ContainerSummary {
         id: container.id.to_string(),
@@ -49,7 +49,7 @@ fn command(container: &ContainerView) -> String {
     std::iter::once(container.path.clone()).chain(quoted).collect::<Vec<_>>().join(" ")
 }
 
-/// The status as a text: `Up 3 minutes (healthy)`, `Exited (0) 2 hours ago`.
+/// Formats the human-readable status, such as `Up 3 minutes (healthy)` or `Exited (0) 2 hours ago`.
 fn status(state: &StateView, now: Timestamp) -> String {
     let ago = |time: Option<Timestamp>| {
         let passed = time.map(|time| now.duration_since(time)).unwrap_or_default();
@@ -94,7 +94,7 @@ fn ports(map: &PublishedPorts) -> Vec<Port> {
     found
 }
 
-/// Published ports in the form of an inspection.
+/// Converts published ports to the format of an inspect response.
 fn port_map(map: &PublishedPorts) -> PortMap {
     let binding = |place: &BoundAddress| PortBinding {
         host_ip: place.address.to_string(),
@@ -120,11 +120,12 @@ fn mounts(container: &ContainerView) -> Vec<MountPoint> {
     container.mounts.iter().map(one).collect()
 }
 
-/// The inspection of a container.
+/// Builds a container's inspect response.
 pub fn inspect(container: &ContainerView) -> ContainerInspect {
     let path = |path: &std::path::Path| path.to_string_lossy().into_owned();
     let (mut config, host_config) = gantry_api::config::shown(&container.spec);
-    // Before API 1.44 the address in the first network stood here, and some clients still look nowhere else.
+    // Before API 1.44, `Config.MacAddress` held the MAC address on the first network. Some clients still read
+    // only that field.
     let first = container.network.networks.get(&container.spec.network.to_string());
     if let Some(mac) =
         first.and_then(|first| first.wanted.mac.as_ref()).filter(|_| config.mac_address.is_empty())
@@ -160,7 +161,8 @@ pub fn inspect(container: &ContainerView) -> ContainerInspect {
     }
 }
 
-/// Before API 1.45 there were no `DNSNames`, and a container's short id and host name counted among its aliases.
+/// Adds the container's short ID and hostname to its network aliases, as the API did before 1.45 introduced
+/// `DNSNames`.
 pub fn add_old_aliases(answer: &mut ContainerInspect) {
     let names = [answer.id.get(..12).unwrap_or_default(), &answer.config.hostname];
     let networks = answer.network_settings.networks.iter_mut();
@@ -206,7 +208,7 @@ fn health(health: &gantry_engine::Health) -> Health {
     }
 }
 
-/// The id of a container's image in API responses.
+/// Formats the container's image ID for API responses.
 fn image_id(container: &ContainerView) -> String {
     container.image_id.map(|id| id.to_string()).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! What users ask of faults.
+//! User-facing fault injection operations.
 
 use crate::daemon::Daemon;
 use gantry_cluster::ErrorKind;
@@ -16,10 +16,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a node may take.
+/// The timeout for requests to other nodes.
 const NODE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// All faults.
+/// Returns all stored faults.
 pub async fn all(daemon: &Daemon) -> Result<Vec<StoredFault>, ApiError> {
     if daemon.cluster.is_inactive() {
         return Ok(Vec::new());
@@ -27,7 +27,7 @@ pub async fn all(daemon: &Daemon) -> Result<Vec<StoredFault>, ApiError> {
     Ok(fault::all(&*daemon.cluster.state().await?))
 }
 
-/// A fault by its name or id.
+/// Looks up a fault by name or ID.
 pub async fn find(daemon: &Daemon, name: &str) -> Result<(Arc<State>, StoredFault), ApiError> {
     let found =
         all(daemon).await?.into_iter().find(|fault| fault.spec.name == name || fault.id.as_str() == name);
@@ -39,16 +39,16 @@ fn no_such(name: &str) -> ApiError {
     ApiError::not_found(format!("no such fault: {name}"))
 }
 
-/// What becomes of a fault with the same name.
+/// How to handle an existing fault with the same name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnNameConflict {
-    /// The new one is refused.
+    /// Keep the existing fault and reject the new one.
     Stays,
-    /// It is removed with its record, if it is over.
+    /// Remove the existing fault and its record, provided that it has finished.
     Goes,
 }
 
-/// Checks a new fault. Returns the one that it replaces.
+/// Validates a new fault, and returns the existing fault that it would replace.
 pub async fn check(
     daemon: &Daemon,
     spec: &FaultSpec,
@@ -63,14 +63,14 @@ pub async fn check(
             format!("a fault named {} is running: stop it, or choose another name", spec.name),
         )),
         Some(_) if namesake == OnNameConflict::Stays => Err(ApiError::conflict(format!(
-            "a fault named {} is there with its record: remove it, or give --replace",
+            "a fault named {} already exists and has a record: remove it, or use --replace",
             spec.name
         ))),
         old => Ok(old),
     }
 }
 
-/// Creates a fault, whose schedule begins at once.
+/// Creates a fault and starts its schedule immediately.
 pub async fn create(
     daemon: &Daemon,
     spec: &FaultSpec,
@@ -83,7 +83,8 @@ pub async fn create(
     Ok(find(daemon, &spec.name).await?.1.id)
 }
 
-/// Stops a fault, or all. This works on any node: its own injections end first, and the rest is done as far as it can be.
+/// Stops the named fault, or all faults if `name` is `None`. Works on any node: local injections are stopped
+/// first, and other nodes are handled on a best-effort basis.
 pub async fn stop(daemon: &Daemon, name: Option<&str>) -> Result<Outcome, ApiError> {
     let (known, now) = (daemon.cluster.known_state(), daemon.cluster.now());
     let stored = known.as_deref().map(fault::all).unwrap_or_default();
@@ -94,7 +95,8 @@ pub async fn stop(daemon: &Daemon, name: Option<&str>) -> Result<Outcome, ApiErr
         return Err(no_such(name));
     }
     let lasting = daemon.faults.injections.active();
-    // A node that was cut off when a fault was stopped may still have it. So a fault that is named is stopped again.
+    // A node that was partitioned during an earlier stop may still be injecting the fault, so a named fault
+    // is always stopped again.
     let is_over = |id: &ResourceId| {
         stored.iter().any(|fault| fault.id == *id && fault.at(now).0 == SchedulePhase::Over)
     };
@@ -107,13 +109,12 @@ pub async fn stop(daemon: &Daemon, name: Option<&str>) -> Result<Outcome, ApiErr
     let warnings = match known {
         _ if faults.is_empty() => Vec::new(),
         Some(state) => stop_elsewhere(daemon, &state, &faults, &running).await,
-        None => vec![format!("{} is no manager. {OTHER_NODES_NOTICE}", daemon.name)],
+        None => vec![format!("{} is not a manager. {OTHER_NODES_NOTICE}", daemon.name)],
     };
     Ok(Outcome { faults: faults.into_values().collect(), warnings })
 }
 
-const OTHER_NODES_NOTICE: &str = "On other nodes the faults end as soon as the leader hears of this. Without a leader, those of containers end \
-    within 15 seconds, and those of whole nodes with their round, or with `gantry fault stop --all` there.";
+const OTHER_NODES_NOTICE: &str = "Faults on other nodes stop as soon as the leader is notified. Without a leader, container faults stop within 15 seconds, and node faults stop at the end of their round or when you run `gantry fault stop --all` on that node.";
 
 async fn stop_elsewhere(
     daemon: &Daemon,
@@ -133,9 +134,11 @@ async fn stop_elsewhere(
     let target = format!("/gantry/injections/stop?{}", query("fault", faults.keys().map(ResourceId::as_str)));
     let question = NodeRequest { method: Method::POST, target: &target, timeout: NODE_TIMEOUT };
     match tokio::join!(stored, question.ask_all::<()>(&daemon.cluster, state)) {
-        (Err(error), _) => vec![format!("the managers can't store the stop: {error}. {OTHER_NODES_NOTICE}")],
+        (Err(error), _) => {
+            vec![format!("the managers failed to record the stop: {error}. {OTHER_NODES_NOTICE}")]
+        }
         (Ok(()), (_, silent)) => {
-            let advice = "If a fault has cut it off, that ends with its round, or with `gantry fault stop --all` there.";
+            let advice = "If a fault has isolated the node, it recovers at the end of the round or when you run `gantry fault stop --all` on it.";
             silent.into_iter().map(|reason| format!("{reason}. {advice}")).collect()
         }
     }
@@ -160,16 +163,17 @@ pub async fn report(daemon: &Daemon, name: &str) -> Result<Report, ApiError> {
     let mut warnings: Vec<String> =
         silent.into_iter().map(|reason| format!("{reason}: its part of the record is missing")).collect();
     if parts.values().any(|(_, is_cut_off)| *is_cut_off) {
-        warnings.push("the record has reached its largest size, and its end is missing".to_owned());
+        warnings.push("the record reached its maximum size and was truncated".to_owned());
     }
     let entries = parts.into_values().flat_map(|(entries, _)| entries).collect();
     Ok(Report { warnings, ..fault::report(&fault, entries, daemon.cluster.now()) })
 }
 
-/// The injections that last: those of all nodes on a manager, else this node's. With a sentence for each node that is missing.
+/// Returns the active injections, and a warning for each unreachable node. Managers query all nodes, and
+/// workers return only their own.
 pub async fn active_injections(daemon: &Daemon) -> (Vec<Injection>, Vec<String>) {
     let Some(state) = daemon.cluster.known_state() else {
-        let warning = format!("{} is no manager, and knows only its own", daemon.name);
+        let warning = format!("{} is not a manager and lists only its own injections", daemon.name);
         return (
             daemon.faults.injections.active(),
             Vec::from_iter((!daemon.cluster.is_inactive()).then_some(warning)),
@@ -179,7 +183,7 @@ pub async fn active_injections(daemon: &Daemon) -> (Vec<Injection>, Vec<String>)
         NodeRequest { method: Method::GET, target: "/gantry/injections/survey", timeout: NODE_TIMEOUT / 2 };
     let (mut surveys, warnings) =
         question.ask_all::<gantry_model::fault::NodeInventory>(&daemon.cluster, &state).await;
-    // This node knows its own without a leader, too.
+    // Read this node's injections directly, which also works without a leader.
     surveys.remove(&daemon.cluster.info().node_id);
     (
         surveys

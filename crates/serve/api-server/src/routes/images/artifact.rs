@@ -1,5 +1,5 @@
-//! `POST` and `GET /gantry/artifacts?name=NAME`: documents that a registry keeps, by way of this node, which knows its mirrors,
-//! authorities and proxies.
+//! `POST` and `GET /gantry/artifacts?name=NAME`: pushes and pulls OCI artifacts with this node's mirror, CA
+//! and proxy settings.
 
 use super::transfer::{auth, parse};
 use crate::daemon::Shared;

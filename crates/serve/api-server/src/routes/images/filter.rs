@@ -1,4 +1,4 @@
-//! The filters for lists of images.
+//! Image list filters.
 
 use gantry_api::filters::Filters;
 use gantry_api::time::parse_bound;
@@ -8,10 +8,10 @@ use gantry_model::reference::Reference;
 use jiff::Timestamp;
 use std::cmp::Ordering;
 
-/// The names of these filters.
+/// The supported filter names.
 const FILTERS: [&str; 7] = ["before", "dangling", "label", "label!", "reference", "since", "until"];
 
-/// The images that match the filters, newest first.
+/// Returns the images that match the filters, newest first.
 pub fn select(images: &Store, filters: &Filters) -> Result<Vec<Summary>, ApiError> {
     let filters = filters.clone().only(&FILTERS)?;
     let dangling = filters.flag("dangling")?;
@@ -19,7 +19,7 @@ pub fn select(images: &Store, filters: &Filters) -> Result<Vec<Summary>, ApiErro
         let Some(name) = filters.one(name) else { return Ok(None) };
         Ok(Some(images.get(name)?.created().unwrap_or(Timestamp::UNIX_EPOCH)))
     };
-    // The list has only whole seconds. If they are equal, the image itself has the exact time.
+    // Summaries have one-second precision, so break ties with the image's exact creation time.
     let against = |image: &Summary, bound: Timestamp| match image.created.cmp(&bound.as_second()) {
         Ordering::Equal => {
             let exact = images.get(&image.id.to_string()).ok().and_then(|image| image.created());
@@ -49,19 +49,19 @@ pub fn select(images: &Store, filters: &Filters) -> Result<Vec<Summary>, ApiErro
     Ok(found)
 }
 
-/// Whether a pattern matches a name, with or without its tag.
+/// Returns whether `pattern` matches `name`, with or without its tag.
 fn names(pattern: &str, name: &str) -> bool {
     let Ok(reference) = Reference::parse(name) else { return false };
     let forms = [reference.familiar(), reference.familiar_name(), reference.name()];
-    // The pattern may be a complete name: docker.io/library/busybox.
+    // The pattern may be fully qualified, such as docker.io/library/busybox.
     let familiar = Reference::parse(pattern).map(|pattern| pattern.familiar()).ok();
     forms
         .iter()
         .any(|form| glob(pattern, form) || familiar.as_deref().is_some_and(|pattern| glob(pattern, form)))
 }
 
-/// Shell patterns in which `*` and `?` do not match a slash, like Go's `path.Match` (without character
-/// classes).
+/// Matches a glob in which `*` and `?` do not match a slash, like Go's `path.Match` without character
+/// classes.
 fn glob(pattern: &str, text: &str) -> bool {
     fn rest(pattern: &[u8], text: &[u8]) -> bool {
         match (pattern.split_first(), text.split_first()) {
@@ -75,7 +75,7 @@ fn glob(pattern: &str, text: &str) -> bool {
             _ => false,
         }
     }
-    // Each star multiplies the work, and no reasonable pattern has many.
+    // Matching is exponential in the number of stars, and no reasonable pattern has many.
     pattern.bytes().filter(|byte| *byte == b'*').count() <= 8 && rest(pattern.as_bytes(), text.as_bytes())
 }
 

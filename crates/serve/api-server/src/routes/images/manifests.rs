@@ -1,4 +1,4 @@
-//! The images for all platforms of a name, as `docker image ls --tree` shows them.
+//! An image's per-platform manifests, as shown by `docker image ls --tree`.
 
 use gantry_api::image::{ImageData, ImageManifest, ManifestSize, UnpackedSize};
 use gantry_engine::Engine;
@@ -6,8 +6,8 @@ use gantry_images::oci::{Descriptor, IndexPlatform};
 use gantry_images::{Image, Store};
 use gantry_model::digest::ImageId;
 
-/// An image and those for other platforms that share a name with it. Images that were removed since are left out.
-/// Blocks on the disk.
+/// Returns the manifests of an image and its other platform variants, skipping any that were removed.
+/// Performs blocking disk I/O.
 pub(super) fn for_image(images: &Store, engine: &Engine, id: &ImageId) -> Vec<ImageManifest> {
     let family = images.family(id).into_iter().filter_map(|id| images.image(&id).ok());
     family.map(|image| describe(images, engine, &image)).collect()
@@ -16,7 +16,7 @@ pub(super) fn for_image(images: &Store, engine: &Engine, id: &ImageId) -> Vec<Im
 fn describe(images: &Store, engine: &Engine, image: &Image) -> ImageManifest {
     let count = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     let (record, platform) = (&image.record, image.config.platform());
-    // A layer that was made here is packed only when it is pushed.
+    // A locally built layer has no compressed blob until it is pushed.
     let packed = record.layers.iter().filter_map(|layer| images.content().size(&layer.blob.digest).ok());
     let content = record.manifest.size + record.config_size + packed.sum::<u64>();
     let descriptor = Descriptor { platform: Some(IndexPlatform::from(&platform)), ..record.manifest.clone() };

@@ -6,10 +6,10 @@ use gantry_http_server::{ApiError, Reply, RequestContext, stream};
 use gantry_images::client::SearchResult;
 use serde::Serialize;
 
-/// Number of results if the request names none.
+/// The default number of results.
 const DEFAULT_LIMIT: u32 = 25;
 
-/// An entry of the answer.
+/// A search result in Docker's format.
 #[derive(Serialize)]
 struct SearchHit {
     star_count: i64,

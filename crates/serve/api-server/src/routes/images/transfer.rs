@@ -1,4 +1,4 @@
-//! Transfers of images: pull, import, push, load, save, commit, and reading a registry's manifest.
+//! Image transfers: pull, import, push, load, save, commit, and remote manifest inspection.
 
 use super::{blocking, publish, target};
 use crate::daemon::{Daemon, Shared};
@@ -30,7 +30,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::io::AsyncRead;
 
-/// `POST /images/create`: a pull, or with `fromSrc` an import.
+/// Handles `POST /images/create`, which pulls an image, or imports one if `fromSrc` is set.
 pub(super) async fn create(
     daemon: Shared,
     principal: Principal,
@@ -45,8 +45,10 @@ pub(super) async fn create(
     }
 }
 
-/// Turns the store's reports into Docker's lines. The first report is held back until the second, because it
-/// only says what will be tried. So a registry's refusal can still have its own status code.
+/// A sink that converts the store's progress reports to Docker's JSON messages.
+///
+/// The first report only announces the attempt, so it is buffered until the second arrives. An early registry
+/// error can then still set the HTTP status code.
 pub(in crate::routes) struct Lines {
     reports: ProgressSender,
     held: Mutex<HoldState>,
@@ -68,7 +70,7 @@ impl ProgressSink for Lines {
     fn report(&self, progress: Progress) {
         let mut held = self.held.lock();
         let message = line(progress);
-        // If the client is gone, the work is cancelled anyway, so failed sends do not matter.
+        // A send fails only if the client has disconnected, which cancels the operation anyway.
         match std::mem::replace(&mut *held, HoldState::Through) {
             HoldState::Nothing => *held = HoldState::First(Box::new(message)),
             HoldState::First(first) => {
@@ -103,7 +105,8 @@ pub(super) fn platform(call: &RequestContext) -> Result<Option<Platform>, ApiErr
         .transpose()
 }
 
-/// The platform in a request about an existing image. Since API 1.48 it is JSON, as in OCI indexes.
+/// Parses the `platform` parameter of a request for an existing image. Since API 1.48 it is JSON, as in OCI
+/// indexes.
 pub(super) fn meant_platform(call: &RequestContext) -> Result<Option<Platform>, ApiError> {
     if call.query.all("platform").count() > 1 {
         return Err(ApiError::bad_request("multiple platform parameters not supported"));
@@ -114,14 +117,15 @@ pub(super) fn meant_platform(call: &RequestContext) -> Result<Option<Platform>, 
     }
 }
 
-/// Reads a platform in JSON.
+/// Parses a JSON-encoded platform.
 pub(super) fn read_platform(text: &str) -> Result<Platform, ApiError> {
     let parsed: IndexPlatform = gantry_model::json::from_slice(text.as_bytes())
         .map_err(|error| ApiError::bad_request(format!("invalid platform {text:?}: {error}")))?;
     Ok(parsed.normal())
 }
 
-/// The image that a request means: the one with the name, or the one for the request's platform.
+/// Resolves `name` to the image ID for the requested platform, or returns it unchanged if no platform was
+/// requested.
 pub(super) async fn meant(daemon: &Daemon, name: &str, call: &RequestContext) -> Result<String, ApiError> {
     let name = name.to_owned();
     let Some(wanted) = meant_platform(call)? else { return Ok(name) };
@@ -191,11 +195,11 @@ impl Import {
         let mut labels = Labels::new();
         admission::create(&daemon.authorizer, principal, name.as_ref(), &mut labels)?;
         let changes: Vec<String> = call.query.all("changes").map(str::to_owned).collect();
-        // Expanding variables can take long.
+        // Variable expansion can be slow.
         let mut program =
             gantry_task::spawn_blocking(move || apply_changes(ProcessConfig::default(), &changes))
                 .await
-                .map_err(|error| ApiError::internal(format!("apply the changes: {error}")))?
+                .map_err(|error| ApiError::internal(format!("failed to apply the changes: {error}")))?
                 .map_err(|error| ApiError::bad_request(chain(&error)))?;
         program.labels.extend(labels);
         Ok(Import {
@@ -234,7 +238,7 @@ async fn import(daemon: &Arc<Daemon>, principal: &Principal, call: &RequestConte
     progress::run(move |reports| async move { import.run(&daemon, body::reader(body), &reports).await }).await
 }
 
-/// Imports an archive from an address.
+/// Imports an archive from a URL.
 async fn import_from(
     daemon: &Arc<Daemon>,
     principal: &Principal,
@@ -242,7 +246,7 @@ async fn import_from(
     address: &str,
 ) -> Reply {
     let import = Import::from_request(daemon, principal, call).await?;
-    // The daemon asks from the host, so it reaches what listens only there.
+    // The download runs in the host's network namespace, so it can reach host-only services.
     principal.require(&Operation::named(Verb::Use, Kind::HostNetwork, "download"))?;
     let (daemon, address) = (Arc::clone(daemon), address.to_owned());
     progress::run(move |reports| async move {
@@ -274,7 +278,7 @@ pub(super) async fn push(
     }
     let (auth, platform) = (auth(call), meant_platform(call)?);
     let daemon = Arc::clone(daemon);
-    // Docker answers 200 and reports errors in the stream. Clients look for `error` in its lines.
+    // Docker responds with 200 and reports errors in the stream, where clients look for `error`.
     progress::run_with_inline_error(move |reports| async move {
         let missing =
             || ApiError::not_found(format!("An image does not exist locally with the tag: {repository}"));
@@ -306,7 +310,7 @@ pub(super) async fn push(
 pub(super) async fn load(daemon: Shared, call: RequestContext, request: Request) -> Reply {
     let platform = meant_platform(&call)?;
     let daemon = Arc::clone(&daemon);
-    // Docker answers 200 for every archive, and reports errors in the stream.
+    // Docker always responds with 200 and reports errors in the stream.
     progress::run_with_inline_error(move |reports| async move {
         let reader = body::blocking(body::reader(request.into_body()));
         let loaded = blocking(&daemon, move |images| images.load(reader, platform.as_ref())).await?;
@@ -329,7 +333,7 @@ pub(super) async fn save_many(daemon: Shared, principal: Principal, call: Reques
     let names: Vec<String> =
         call.query.all("names").filter(|name| !name.is_empty()).map(str::to_owned).collect();
     if names.is_empty() {
-        return Err(ApiError::bad_request("no images named: give names=NAME"));
+        return Err(ApiError::bad_request("no images specified: use names=NAME"));
     }
     save(&daemon, &principal, names, &call).await
 }
@@ -346,7 +350,8 @@ pub(super) async fn save(
     for name in &names {
         meant(daemon, name, call).await?;
     }
-    // `gantry build` names the platforms of one image, which has no name that would keep them together.
+    // `gantry build` lists the platform variants of an untagged image individually, because no name groups
+    // them.
     let pieces = if call.query.flag("index") {
         let ids = names.iter().map(|name| daemon.images.resolve(name)).collect::<Result<Vec<_>, _>>()?;
         daemon.images.save_as(&ids, &[], Default::default())?

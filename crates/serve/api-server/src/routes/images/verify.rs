@@ -1,4 +1,5 @@
-//! `GET /gantry/signatures?name=NAME&platform=`: whether an image at its registry has the signatures that this node needs.
+//! `GET /gantry/signatures?name=NAME&platform=`: verifies a remote image against this node's signature
+//! policy.
 
 use super::transfer::{auth, parse};
 use crate::daemon::Shared;

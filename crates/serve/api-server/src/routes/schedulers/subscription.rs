@@ -1,6 +1,6 @@
-//! A subscription: the stream of events for one scheduler. It lives as long as its connection.
+//! The event stream of one external scheduler. A subscription lasts as long as its connection.
 //!
-//! Events are made when the client can take them, from the state of that moment. So nothing piles up for one that does not read.
+//! Events are generated on demand from the current state, so a stalled client causes no backlog.
 
 use crate::daemon::Daemon;
 use futures_util::{StreamExt, stream as streams};
@@ -10,22 +10,22 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex as Lock;
 
-/// How often the state is looked at. In a busy cluster it changes far more often.
+/// The interval at which the cluster state is polled. In a busy cluster it changes far more often.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How often the manager makes sure that it has a leader, and tells the scheduler so.
+/// The interval at which the manager verifies that it can reach the leader and sends a heartbeat.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Subscribes a scheduler, and answers with its events.
+/// Subscribes a scheduler and streams its events.
 pub(super) async fn open(daemon: Arc<Daemon>, wish: SubscribeRequest) -> Reply {
     daemon.cluster.reach_leader().await?;
     let (state, now, scheduler) =
         (daemon.cluster.state().await?, daemon.cluster.now(), wish.scheduler.clone());
-    let name =
-        getrandom::u64().map_err(|error| ApiError::internal(format!("draw an id for offers: {error}")))?;
+    let name = getrandom::u64()
+        .map_err(|error| ApiError::internal(format!("failed to generate an offer ID: {error}")))?;
     let begun =
         gantry_task::spawn_blocking(move || Session::new(wish, format!("{name:016x}"), state, now)).await;
-    let (session, first) =
-        begun.map_err(|error| ApiError::internal(format!("list the tasks of {scheduler}: {error}")))?;
+    let (session, first) = begun
+        .map_err(|error| ApiError::internal(format!("failed to list the tasks of {scheduler}: {error}")))?;
     let session = Arc::new(Lock::new(session));
     daemon.state.schedulers.replace(&scheduler, &session);
     let subscription = Subscription { daemon, scheduler, session, beat: Instant::now() };
@@ -39,16 +39,16 @@ pub(super) async fn open(daemon: Arc<Daemon>, wish: SubscribeRequest) -> Reply {
     Ok(stream::json_lines(streams::iter([first]).chain(later.flat_map(streams::iter))))
 }
 
-/// Why a subscription ends.
+/// The reason that a subscription was closed.
 #[derive(Debug, thiserror::Error)]
 enum SubscriptionError {
     #[error("scheduler {0} has subscribed again at this manager")]
     Replaced(String),
     #[error(transparent)]
     Cluster(#[from] gantry_cluster::Error),
-    #[error("this node is no manager any more")]
+    #[error("this node is no longer a manager")]
     NotManager,
-    #[error("work out the offers: {0}")]
+    #[error("failed to compute offers: {0}")]
     Interrupted(#[from] tokio::task::JoinError),
 }
 
@@ -61,7 +61,7 @@ struct Subscription {
 }
 
 impl Subscription {
-    /// The next events, which may be none.
+    /// Waits one poll interval and returns the new events, if any.
     async fn next(&mut self) -> Result<Vec<Event>, SubscriptionError> {
         tokio::time::sleep(POLL_INTERVAL).await;
         let cluster = &self.daemon.cluster;
@@ -75,7 +75,7 @@ impl Subscription {
             return Err(SubscriptionError::Replaced(self.scheduler.clone()));
         }
         if self.beat.elapsed() >= HEARTBEAT_INTERVAL {
-            // A manager that is cut off would tell nothing for ever. The scheduler has to try another one.
+            // A partitioned manager would stay silent forever. Fail so that the scheduler tries another one.
             cluster.reach_leader().await?;
             self.beat = Instant::now();
             return Ok(vec![Event::Heartbeat]);

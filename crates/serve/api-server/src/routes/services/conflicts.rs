@@ -1,5 +1,6 @@
-//! What only one container can have: a fixed address, a name, a port of a node. Managers take such a service, and its tasks then wait or fail.
-//! A rehearsal refuses it.
+//! Detects conflicts over exclusive resources: static IP addresses, container names and host ports.
+//!
+//! Managers accept a conflicting service, and its tasks then stay pending or fail. A dry run rejects it.
 
 use gantry_compose::application::LABEL_STACK;
 use gantry_http_server::ApiError;
@@ -12,25 +13,25 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// What to do about something that another service gives up in the same deployment.
-const ADVICE: &str = "To pass it on, change that service first";
+/// The hint for a resource that another service releases in the same deployment.
+const ADVICE: &str = "To reassign it, update that service first";
 
-/// Why no task of a service could run.
+/// A conflict that would prevent all of a service's tasks from running.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Conflict {
-    #[error("the address {address} in this network is that of service {service}. {}", ADVICE)]
+    #[error("address {address} on this network is already used by service {service}. {}", ADVICE)]
     AddressInUse { address: IpAddr, service: String },
-    #[error("the container name {name} is that of service {service}. {}", ADVICE)]
+    #[error("container name {name} is already used by service {service}. {}", ADVICE)]
     NameInUse { name: String, service: String },
-    #[error("service {service} has port {port} of its nodes too, and there are too few nodes for both")]
+    #[error("service {service} also publishes host port {port}, and there are too few nodes for both")]
     PortInUse { port: u16, service: String },
-    #[error("{text:?} is no address for network {network}")]
+    #[error("{text:?} is not a valid address for network {network}")]
     InvalidAddress { text: String, network: String },
     #[error("address {address} is not in a subnet of network {network}")]
     OutsideSubnets { address: IpAddr, network: String },
     #[error("address {address} is the gateway of network {network}")]
     Gateway { address: IpAddr, network: String },
-    #[error("address {address} is no address of a host in network {network}")]
+    #[error("address {address} is not a usable host address in network {network}")]
     NotHost { address: IpAddr, network: String },
 }
 
@@ -40,7 +41,7 @@ impl From<Conflict> for ApiError {
     }
 }
 
-/// Refuses what a service asks for, if no task could get it now.
+/// Checks that a service's static addresses and container name are valid and available.
 pub(super) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Conflict> {
     if spec.is_stopped() {
         return Ok(());
@@ -52,7 +53,7 @@ pub(super) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Conflict> {
             .filter(|other| other.name != spec.name && !other.is_stopped())
     };
     for config in spec.task_template.networks.iter().filter(|config| !config.addresses.is_empty()) {
-        // Of some networks, only each node knows its subnets.
+        // The subnets of some node-local networks are unknown to the managers.
         let is_known = |found: &Arc<ClusterNetwork>| {
             !found.is_of_nodes() || found.network.spec.subnets().next().is_some()
         };
@@ -79,7 +80,8 @@ pub(super) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Conflict> {
     }
 }
 
-/// Refuses a port of the node that other services have too, if their nodes are too few for all of them. `state` has all writes.
+/// Rejects a host port that other services also publish if there are too few eligible nodes for all of them.
+/// `state` must include all of the deployment's writes.
 pub(super) fn check_ports(state: &State, spec: &ServiceSpec) -> Result<(), Conflict> {
     let ports = |spec: &ServiceSpec| -> BTreeSet<_> {
         let own = spec
@@ -88,7 +90,7 @@ pub(super) fn check_ports(state: &State, spec: &ServiceSpec) -> Result<(), Confl
             .filter(|port| port.publish_mode == PublishMode::Host && port.published_port != 0);
         own.map(|port| (port.published_port, port.protocol)).collect()
     };
-    // Jobs take turns.
+    // Jobs hold a port only while they run, so they can share it.
     let stays = |spec: &ServiceSpec| !spec.is_stopped() && !spec.mode.is_job() && !job::is_job(spec);
     for port in ports(spec).into_iter().filter(|_| stays(spec)) {
         let all = state.persistent_services().map(|other| &other.spec);
@@ -107,7 +109,7 @@ pub(super) fn check_ports(state: &State, spec: &ServiceSpec) -> Result<(), Confl
             };
             nodes.extend(suited);
         }
-        // A machine that is in no cluster yet has no nodes.
+        // The state has no nodes until the machine is part of a cluster.
         if containers > nodes.len().max(1) {
             return Err(Conflict::PortInUse { port: port.0, service: other.name.clone() });
         }
@@ -119,7 +121,7 @@ fn container_name(spec: &ServiceSpec) -> &str {
     spec.task_template.container_spec.as_ref().map_or("", |container| &container.container_name)
 }
 
-/// An address that a container may have in a network.
+/// Parses an address and checks that it can be assigned to a container on the network.
 fn usable(network: &NetworkSpec, text: &str) -> Result<IpAddr, Conflict> {
     let name = || network.name.clone();
     let address: IpAddr =

@@ -1,7 +1,7 @@
-//! Admits deployments of applications.
+//! Admission of application deployments.
 //!
-//! The leader writes the services later, without a client. So everything is admitted here, with the permissions of
-//! the submitter, and the stored deployment names existing objects by id.
+//! The leader writes the services later, outside any client request. Everything is therefore admitted here
+//! with the submitter's permissions, and the stored deployment references existing objects by ID.
 
 use super::dry_run::DryRun;
 use super::preflight::Preflight;
@@ -35,11 +35,12 @@ use gantry_resources::release::{MAX_SOURCE_LEN, Release};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Each write is checked against those before it, so their number is limited.
+/// The maximum number of objects in a deployment. It is bounded because each write is checked against all
+/// earlier ones.
 const MAX_WRITES: usize = 5000;
 
-/// `POST /gantry/applications/{name}/check`: says what a deployment would change, or why it would be refused. It also
-/// asks the nodes whether they could run the new tasks.
+/// Handles `POST /gantry/applications/{name}/check`, which reports what a deployment would change or why it
+/// would be rejected. Also runs preflight checks on the nodes.
 pub async fn check(
     daemon: Shared,
     principal: Principal,
@@ -72,7 +73,7 @@ pub async fn check(
     Ok(admission.response)
 }
 
-/// `POST /gantry/applications/{name}/deploy`: starts a deployment, and returns at once.
+/// Handles `POST /gantry/applications/{name}/deploy`, which starts a deployment without waiting for it.
 pub async fn submit(
     daemon: Shared,
     principal: Principal,
@@ -109,14 +110,16 @@ pub async fn submit(
     Ok(DeployResponse { generation, release: deployment.and_then(|it| it.release), ..admission.response })
 }
 
-/// Says why the leader has refused a deployment with the generation `requested`.
+/// Builds the conflict error for a deployment that the leader rejected at generation `requested`.
 fn out_of_sequence(state: &State, name: &str, requested: u64) -> ApiError {
     let stored = state.resources().get::<Application>(name);
     let (current, is_running) =
         stored.map_or((0, false), |it| (it.status.generation(), it.status.running().is_some()));
-    // If the generation is right, the other deployment has ended since the refusal.
+    // If the generation matches, the conflicting deployment finished after the rejection.
     let message = if is_running || current == requested {
-        format!("somebody else is changing the application {name}: generation {current} is being deployed")
+        format!(
+            "another deployment of application {name} is in progress: generation {current} is being deployed"
+        )
     } else {
         format!(
             "the application {name} is at generation {current}, but the request has Generation {requested}"
@@ -125,8 +128,8 @@ fn out_of_sequence(state: &State, name: &str, requested: u64) -> ApiError {
     ApiError::conflict(message).of_kind(Some(gantry_api::error::ErrorKind::DeploymentConflict))
 }
 
-/// Gives each service the name and the labels that `gantry up` would, unless it has them. In a rollback, those include
-/// the ownership labels of the release: feature version 0 records them only in its metadata.
+/// Fills in the service names and labels that `gantry up` would set. For a rollback, this includes the
+/// release's ownership labels, which feature version 0 records only in the release metadata.
 fn set_defaults(state: &State, name: &str, request: &mut DeployRequest) {
     let is_release = request.release_source.is_some();
     let owner = request.rollback_to.and_then(|number| {
@@ -141,8 +144,8 @@ fn set_defaults(state: &State, name: &str, request: &mut DeployRequest) {
             spec.name = gantry_compose::application::service_name(name, key);
         }
         spec.labels.entry(LABEL_STACK.to_owned()).or_insert_with(|| name.to_owned());
-        // `compose stop` and `restart` send the stored spec, which may be from `docker stack deploy`. With new labels,
-        // they would need the permission to update it.
+        // `compose stop` and `restart` send the stored spec, which may come from `docker stack deploy`.
+        // Adding labels would make them require update permission.
         if !is_release && state.service_named(&spec.name).is_some_and(|old| old.spec.labels == spec.labels) {
             continue;
         }
@@ -154,14 +157,15 @@ fn set_defaults(state: &State, name: &str, request: &mut DeployRequest) {
     }
 }
 
-/// Leaves out the registry credentials and the number of replicas, so that changing those changes no label.
+/// Hashes a spec without its registry credentials and replica count, so that changing those leaves the hash
+/// label unchanged.
 fn spec_hash(spec: &ServiceSpec) -> String {
     let mut spec = ServiceSpec { mode: ServiceMode::default(), ..spec.clone() };
     clean(&mut spec);
     Digest::from_content(&serde_json::to_vec(&spec).unwrap_or_default()).hex()
 }
 
-/// Checks what does not depend on the cluster.
+/// Validates the parts of a request that do not depend on the cluster state.
 fn check_request(name: &str, request: &DeployRequest) -> Result<(), ApiError> {
     let invalid = |field: String, reason: &str| {
         Err(ApiError::bad_request(format!("invalid deployment of {name}: {field}: {reason}")))
@@ -211,13 +215,13 @@ fn check_request(name: &str, request: &DeployRequest) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Clients locate a refusal in their files by its object.
+/// Returns a function that tags an error with its object, so that clients can locate it in the Compose files.
 fn about(kind: ObjectKind, name: &str) -> impl FnOnce(ApiError) -> ApiError + use<> {
     let name = name.to_owned();
     move |error| error.about(kind, name)
 }
 
-/// The admission of one deployment. It makes the writes in the order in which the leader will.
+/// Admission state for one deployment. Writes are simulated in the order in which the leader will apply them.
 struct Admission<'a> {
     daemon: &'a Daemon,
     principal: &'a Principal,
@@ -226,12 +230,12 @@ struct Admission<'a> {
     /// The state before the deployment.
     before: &'a State,
     copy: DryRun<'a>,
-    /// What was admitted so far.
+    /// The part of the deployment that has been admitted so far.
     spec: Application,
-    /// The keys of the services that have their stored spec there, and not the requested one.
+    /// The keys of the services for which `spec` holds the stored spec instead of the requested one.
     kept: BTreeSet<String>,
     response: DeployResponse,
-    /// The stored specs of the services that get other containers.
+    /// The specs, in stored form, of the services that need new containers.
     new_tasks: Vec<ServiceSpec>,
 }
 
@@ -283,7 +287,7 @@ impl<'a> Admission<'a> {
         let existing =
             |names: &[String]| names.iter().filter_map(|name| self.existing(name)).collect::<Vec<_>>();
         let (mut first, mut last) = (existing(&request.remove_first), existing(&request.remove_last));
-        // A rollback is how a user returns to the earlier data.
+        // Skip volume warnings for a rollback, whose purpose is to return to the earlier data.
         for new in
             request.services.values().map(|service| &service.spec).filter(|_| request.rollback_to.is_none())
         {
@@ -317,7 +321,7 @@ impl<'a> Admission<'a> {
                 self.check_ingress(&self.spec.services[key].spec)
                     .map_err(about(ObjectKind::Service, &wanted.spec.name))?;
             }
-            // An application may have hundreds of services, and other requests wait for this thread.
+            // Yield so that an application with hundreds of services does not starve other requests.
             tokio::task::yield_now().await;
         }
         for service in last {
@@ -337,7 +341,7 @@ impl<'a> Admission<'a> {
         Origin { node, is_rollback: request.rollback_to.is_some() }
     }
 
-    /// The leader writes the pins, so only the refusal and the warnings count here.
+    /// Plans the node pins to surface errors and warnings. The leader writes the actual pins.
     fn check_pins(&mut self, request: &DeployRequest) -> Result<(), ApiError> {
         let (origin, now, mut ids) = (self.origin(request), self.daemon.cluster.now(), Ids::new([0; 32]));
         let pins = pin::plan(self.before, self.name, &self.spec, &origin, now, &mut ids)
@@ -346,7 +350,8 @@ impl<'a> Admission<'a> {
         Ok(())
     }
 
-    /// Another team may have taken a host name or a middleware name since the release.
+    /// Checks that no other team has claimed one of the service's hostnames or middleware names since the
+    /// release.
     fn check_ingress(&self, spec: &ServiceSpec) -> Result<(), ApiError> {
         let host = HostAdmission {
             authorizer: &self.daemon.authorizer,
@@ -364,8 +369,10 @@ impl<'a> Admission<'a> {
         ownership::selected(self.before, &lost).pop_first()
     }
 
-    /// Refuses to lock users out of a service. The label is not copied instead: anybody can create a service with the
-    /// name that an administrator will deploy, and would then own the result.
+    /// Rejects a spec that drops a label that users' grants depend on.
+    ///
+    /// Copying the label would be unsafe: anyone could create a service under a name that an administrator
+    /// will deploy, and would then own the result.
     fn check_access_is_kept(&self, service: &Service, spec: &ServiceSpec) -> Result<(), ApiError> {
         let Some((key, value)) = self.lost_label(service, spec) else { return Ok(()) };
         let name = &spec.name;
@@ -387,14 +394,16 @@ impl<'a> Admission<'a> {
         lost.retain(|key, value| spec.labels.get(key) != Some(&*value));
         let Some((key, value)) = lost.pop_first() else { return Ok(()) };
         Err(ApiError::conflict(format!(
-            "roll back {} to release {number}: it would remove the label {key}={value} from {}, so users whose grants select it would \
-             lose access. Run `gantry up` with the Compose files of that release instead, and put the label into deploy.labels",
+            "cannot roll back {} to release {number}: it would remove the label {key}={value} from {}, so \
+             users whose grants select it would lose access. Run `gantry up` with the Compose files of that \
+             release instead, and put the label into deploy.labels",
             self.name, spec.name
         )))
     }
 
-    /// Keeps the labels that admission has copied from a service to its containers, while the service has them. They are
-    /// not in the Compose files, and for an administrator, admission copies a label only when its value changes.
+    /// Preserves the container labels that admission copied from the service, as long as the service still
+    /// has them. They are not in the Compose files, and for administrators admission copies a label only when
+    /// its value changes.
     fn keep_container_labels(&self, old: &ServiceSpec, spec: &mut ServiceSpec) {
         let (Some(old), Some(new)) =
             (&old.task_template.container_spec, &mut spec.task_template.container_spec)
@@ -451,9 +460,9 @@ impl<'a> Admission<'a> {
             (None, None) => Write::Create,
         };
         let credentials = spec.task_template.container_spec.as_mut().and_then(|it| it.pull_auth.take());
-        // Its ports may have moved.
+        // Reread the service, because `move_ports` may have changed it.
         let current = old.and_then(|old| self.copy.state.service(&old.id)).cloned();
-        // If these are unchanged, they keep their stored spec, even if the leader restarts them.
+        // An unchanged protected service keeps its stored spec, even if the leader restarts it.
         let protected =
             old.filter(|old| !self.principal.is_unlimited() || self.lost_label(old, spec).is_some());
         let is_kept = |old: &&Service| {
@@ -462,7 +471,7 @@ impl<'a> Admission<'a> {
                 && is_up_to_date(&self.copy.state, &old.spec, spec)
         };
         if let Some(old) = protected.filter(is_kept) {
-            // Admission could add labels, and so replace its containers.
+            // Otherwise admission could add labels, which would recreate the containers.
             spec.clone_from(&old.spec);
             clean(spec);
             self.kept.insert(key.to_owned());
@@ -505,7 +514,8 @@ impl<'a> Admission<'a> {
         Ok(())
     }
 
-    /// Checks a spec that differs from the stored one. `existing` is either `old`, or a service that is replaced.
+    /// Checks a spec that differs from the stored one. `existing` is either `old`, or a service that is
+    /// replaced.
     fn write(
         &mut self,
         spec: &ServiceSpec,
@@ -544,11 +554,12 @@ impl<'a> Admission<'a> {
         )))
     }
 
-    /// Returns what the leader stores.
+    /// Builds the submission that the leader stores.
     fn submission(&mut self, mut request: DeployRequest) -> Result<Submission, ApiError> {
         let origin = self.origin(&request);
         let (principal, name, mut spec) = (self.principal, self.name, std::mem::take(&mut self.spec));
-        // A release may contain only what was admitted, now or earlier: a rollback has the permissions of another user.
+        // A release may contain only specs that passed admission, now or earlier, because a rollback can run
+        // with another user's permissions.
         let earlier = application::releases(self.before, name);
         for (key, requested) in request.services.iter_mut().filter(|(key, _)| self.kept.contains(*key)) {
             let stored = &spec.services[key].spec;
@@ -605,8 +616,8 @@ impl<'a> Admission<'a> {
     }
 }
 
-/// Returns the release of the requested services, with the labels that admission has added. Without those, a team
-/// would lose its services when an administrator rolls back.
+/// Returns the release of the requested services, with the labels that admission has added. Without those, a
+/// team would lose its services when an administrator rolls back.
 fn release(requested: BTreeMap<String, Component>, admitted: &Application) -> Release {
     let mut release = Release::default();
     for (key, Component { mut spec, depends_on, .. }) in requested {

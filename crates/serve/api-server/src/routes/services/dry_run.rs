@@ -1,5 +1,7 @@
-//! Makes the writes of a deployment on a copy of the cluster state. Each passes the admission and the checks of the
-//! real write, and sees those before it. Nothing is reserved, so the leader checks the real writes again.
+//! Simulates a deployment's writes on a copy of the cluster state.
+//!
+//! Each write passes the same admission and validation as the real one and sees the earlier writes. Nothing
+//! is reserved, so the leader validates the real writes again.
 
 use super::{clean, ports};
 use crate::daemon::Daemon;
@@ -19,7 +21,8 @@ use gantry_rbac::{Kind, Verb};
 
 fn random() -> Result<[u8; 17], ApiError> {
     let mut random = [0; 17];
-    getrandom::fill(&mut random).map_err(|error| ApiError::internal(format!("draw an id: {error}")))?;
+    getrandom::fill(&mut random)
+        .map_err(|error| ApiError::internal(format!("failed to generate an ID: {error}")))?;
     Ok(random)
 }
 
@@ -35,12 +38,12 @@ fn refused_write(error: ValidationError) -> ApiError {
     refusal
 }
 
-/// The copy of the state, and who writes to it.
+/// A copy of the cluster state, and the principal on whose behalf it is modified.
 pub struct DryRun<'a> {
     daemon: &'a Daemon,
     principal: &'a Principal,
     pub state: State,
-    /// The ports that containers of services have on their nodes now.
+    /// The host-mode ports that services currently publish.
     of_tasks: Vec<PortConfig>,
 }
 
@@ -66,8 +69,9 @@ impl<'a> DryRun<'a> {
         self.apply(Change::delete(ObjectRef::Service(service.id.clone())))
     }
 
-    /// Admits a spec, and adds what admission adds. `old` is the service before the deployment. Returns
-    /// `Operate` if the spec only scales or restarts it: then its contents were not checked.
+    /// Runs admission on a spec, which may modify it. `old` is the service before the deployment. Returns
+    /// `Operate` if the spec only scales or restarts the service, in which case its contents were not
+    /// checked.
     pub fn admit(&self, spec: &mut ServiceSpec, old: Option<&Service>) -> Result<Verb, ApiError> {
         // Clients never see registry credentials, so those must not count as a change.
         let mut old = old.cloned();
@@ -84,7 +88,7 @@ impl<'a> DryRun<'a> {
         Ok(if is_operated { Verb::Operate } else { Verb::Update })
     }
 
-    /// Chooses the ports of ranges, and checks that ports are free on this host.
+    /// Resolves port ranges to single ports, and checks that the ports are free on this host.
     pub fn choose_ports(&self, spec: &mut ServiceSpec, old: Option<&Service>) -> Result<(), ApiError> {
         ports::settle_in(self.daemon, &self.state, spec, old, &self.of_tasks)
     }
@@ -98,7 +102,7 @@ impl<'a> DryRun<'a> {
         let mut service =
             write::service(&self.state, target, spec, self.daemon.cluster.now()).map_err(refused_write)?;
         let spec = service.spec.clone();
-        // The planner does this after a real write: the old ports are free, and the new ones are taken.
+        // Release the old ports and claim the new ones, as the planner does after a real write.
         service.endpoint.ports = service.spec.ports().to_vec();
         self.apply(Change::force(Object::Service(Box::new(service))))?;
         Ok(spec)

@@ -1,5 +1,7 @@
-//! Settings that only Gantry has, and clients that don't know them: they read a specification, change something else in it, and
-//! send it back without them. A database would be published on all addresses because somebody has scaled it.
+//! Preserves Gantry-only service settings across updates from Docker clients.
+//!
+//! These clients drop unknown fields when they read, modify and write a spec. Without this module, scaling a
+//! database could publish it on all addresses.
 
 use gantry_http_server::ApiError;
 use gantry_model::job::is_transient;
@@ -7,20 +9,20 @@ use gantry_model::reference::Reference;
 use gantry_model::service::{ContainerSpec, PortConfig, Service, ServiceMode, ServiceSpec};
 use gantry_resources::application::LABEL_HASH;
 
-/// Shows the number of tasks that the service keeps now in place of the user's. Such a client waits until there are as many as it
-/// reads there.
+/// Replaces the configured replica count with the effective one, because Docker clients wait until that many
+/// tasks are running.
 pub fn show_scale(service: &mut Service) {
     if let (Some(kept), ServiceMode::Replicated { replicas }) = (service.replicas(), &mut service.spec.mode) {
         *replicas = kept;
     }
 }
 
-/// Adds the service's own values of those settings to a spec from such a client. Returns warnings.
+/// Restores the service's Gantry-only settings in a spec from a Docker client, and returns any warnings.
 ///
 /// # Errors
 ///
-/// Refuses to set a scheduled job to 0 replicas. Such a client reads 0 for every job, so the request cannot be told
-/// from one that changes nothing.
+/// Rejects scaling a scheduled job to 0 replicas. Docker clients see 0 replicas for every job, so the request
+/// is indistinguishable from a no-op.
 pub fn complete(spec: &mut ServiceSpec, service: &Service) -> Result<Vec<String>, ApiError> {
     let (now, requested_mode, mut warnings) = (&service.spec, spec.mode, Vec::new());
     if let (Some(kept), ServiceMode::Replicated { replicas: old }, ServiceMode::Replicated { replicas }) =
@@ -32,7 +34,8 @@ pub fn complete(spec: &mut ServiceSpec, service: &Service) -> Result<Vec<String>
     if let (Some(new), Some(old)) =
         (&mut spec.task_template.container_spec, &now.task_template.container_spec)
     {
-        // `docker stack deploy` does not read the service. It sends all that its file says, and no Compose hash.
+        // `docker stack deploy` builds the whole spec from its file instead of reading the service, so it
+        // sends no Compose hash.
         if now.labels.contains_key(LABEL_HASH) && !spec.labels.contains_key(LABEL_HASH) {
             let has_lost =
                 (old.host.is_some() && new.host.is_none()) || (old.hooks.is_some() && new.hooks.is_none());
@@ -55,14 +58,15 @@ pub fn complete(spec: &mut ServiceSpec, service: &Service) -> Result<Vec<String>
     }
     if is_transient(now) && requested_mode != spec.mode && is_same_request(spec, now) {
         return Err(ApiError::bad_request(format!(
-            "scale job {0} to 0: this client shows every job with 0 replicas, so the request is ambiguous. Stop the job with `gantry job pause {0}` or `gantry service scale {0}=0`",
+            "cannot scale job {0} to 0: this client shows every job with 0 replicas, so the request is \
+             ambiguous. Stop the job with `gantry job pause {0}` or `gantry service scale {0}=0`",
             now.name
         )));
     }
     Ok(warnings)
 }
 
-/// Whether a spec equals the stored one in all that such a client can send.
+/// Returns whether `spec` equals the stored spec in every field that a Docker client can send.
 fn is_same_request(spec: &ServiceSpec, stored: &ServiceSpec) -> bool {
     let mut spec = spec.clone();
     spec.task_template.copy_derived_fields(&stored.task_template);
@@ -81,7 +85,7 @@ fn complete_container(new: &mut ContainerSpec, old: &ContainerSpec) {
     if new.container_name.is_empty() {
         new.container_name.clone_from(&old.container_name);
     }
-    // These are about the image, and the client may have named another one.
+    // The remaining fields describe the image, so keep them only if the image is unchanged.
     let normalized = |image: &str| Reference::parse(image).map(Reference::with_default_tag).ok();
     let is_same_image = new.image == old.image
         || normalized(&new.image).is_some_and(|new| Some(new) == normalized(&old.image));

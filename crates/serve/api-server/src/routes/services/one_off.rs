@@ -1,7 +1,9 @@
-//! One-off containers, as of `compose run`. They are like those of a service, but belong to no task.
+//! One-off containers, as created by `compose run`. They use a service's configuration but do not belong to a
+//! task.
 //!
-//! Such a container must run where the service has its data, which may be a worker. So the manager admits the service
-//! and looks up its secrets, and the node admits the container, for the same client.
+//! A one-off container must run on the node that holds the service's data, which may be a worker. The manager
+//! admits the service and resolves its secrets, and the target node then admits the container for the same
+//! client.
 
 use crate::daemon::{Daemon, Shared};
 use crate::routing::Routes;
@@ -30,10 +32,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::net::UnixStream;
 
-/// The limit for a node's response, which has only an id and warnings.
+/// The maximum size in bytes of a node's response, which contains only an ID and warnings.
 const MAX_RESPONSE_SIZE: usize = 1 << 20;
 
-/// The endpoints.
 pub(super) fn routes() -> Routes {
     Routes::default()
         .endpoint(create)
@@ -41,7 +42,7 @@ pub(super) fn routes() -> Routes {
         .raw_endpoint::<CreateForwardedContainer, _>(create_forwarded)
 }
 
-/// All that a node needs to create the container.
+/// Everything that a node needs to create the container.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Resolved {
@@ -67,12 +68,13 @@ async fn create(
             &mut body.service.labels,
         )?;
         admission::service::template(&daemon.authorizer, &principal, &state, &mut body.service)?;
-        // The client is known when this container is created, so its own admission sees all that it names.
+        // These labels are unnecessary here: the container itself goes through admission as this client,
+        // which checks everything that it references.
         if let Some(container) = &mut body.service.task_template.container_spec {
             container.labels.retain(|key, _| !key.starts_with(gantry_engine::LABEL_SAME));
         }
     }
-    let operation = format!("create a container of service {}", body.service.name);
+    let operation = format!("cannot create a container for service {}", body.service.name);
     let here = daemon.cluster.info().node_id;
     let location = locate_one_off(&state, &body.service, &here, daemon.cluster.now())
         .map_err(|reason| ApiError::conflict(format!("{operation}: {reason}")))?;
@@ -115,8 +117,8 @@ async fn create_here(
     Ok(OneOffCreated { id: created.id.to_string(), warnings: created.warnings, node_id: None })
 }
 
-/// Lets another node get the images with the cluster's permissions, as for a task, and create the container with the
-/// client's.
+/// Creates the container on another node. The node fetches the images with the cluster's permissions, as for
+/// a task, and creates the container with the client's.
 async fn forward(
     daemon: &Daemon,
     principal: &Principal,
@@ -146,10 +148,10 @@ fn encode(body: &impl Serialize) -> Result<Vec<u8>, ApiError> {
 }
 
 fn failed(error: &(impl std::error::Error + 'static)) -> ApiError {
-    ApiError::unavailable(format!("forward the request: {}", chain(error)))
+    ApiError::unavailable(format!("failed to forward the request: {}", chain(error)))
 }
 
-/// Sends a request to a node. Its refusal keeps its status and its kind.
+/// Sends a `POST` request to a node, preserving the status and kind of an error response.
 async fn post<T: DeserializeOwned>(connection: UnixStream, path: &str, body: Vec<u8>) -> Result<T, ApiError> {
     let request =
         Request::post(path).header(header::HOST, "gantry").header(header::CONTENT_TYPE, "application/json");

@@ -1,4 +1,5 @@
-//! The ports that a service asks for. A range becomes its first free port, and no port is taken away from somebody.
+//! Published port selection for services. A range resolves to its first free port, and ports that are in use
+//! are rejected.
 
 use crate::daemon::Daemon;
 use gantry_http_server::ApiError;
@@ -7,12 +8,13 @@ use gantry_model::service::{PortConfig, PublishMode, Service, ServiceSpec};
 use gantry_planner::State;
 use std::collections::BTreeSet;
 
-/// Where a port answers.
+/// Returns the protocol and number that identify a published port.
 fn key(port: &PortConfig) -> (Transport, u16) {
     (port.protocol, port.published_port)
 }
 
-/// Chooses the ports of ranges, and checks those of the routing mesh. `old` is the service that is changed.
+/// Resolves port ranges and checks that the routing mesh ports are free. `old` names the service being
+/// updated.
 pub async fn settle(daemon: &Daemon, spec: &mut ServiceSpec, old: Option<&str>) -> Result<(), ApiError> {
     if spec.ports().iter().any(|port| port.last_port.is_some()) {
         let services = daemon.cluster.services().await?;
@@ -25,7 +27,8 @@ pub async fn settle(daemon: &Daemon, spec: &mut ServiceSpec, old: Option<&str>) 
     check(daemon, spec, &[])
 }
 
-/// The same among the services of this state. For the ports `of_tasks`, the state decides alone: their containers may be gone by then.
+/// Like [`settle`], but against `state`. Ports in `of_tasks` are not probed on the host, because the
+/// containers that hold them may be gone by the time of the real write.
 pub fn settle_in(
     daemon: &Daemon,
     state: &State,
@@ -39,7 +42,7 @@ pub fn settle_in(
     check(daemon, spec, of_tasks)
 }
 
-/// A service keeps the port that it got from a range earlier.
+/// Picks a free port from each range, preferring the port that the service already has.
 fn choose<'a>(
     daemon: &Daemon,
     spec: &mut ServiceSpec,
@@ -47,7 +50,7 @@ fn choose<'a>(
     old: Option<&Service>,
 ) -> Result<(), ApiError> {
     let others = services.filter(|other| old.is_none_or(|old| old.id != other.id));
-    // A service that was just written has its ports only in its specification.
+    // A newly written service has its ports only in its spec.
     let of_others = others.flat_map(|other| other.endpoint.ports.iter().chain(other.spec.ports()));
     let mut taken: BTreeSet<_> = of_others.map(key).collect();
     taken.extend(spec.ports().iter().filter(|port| port.last_port.is_none()).map(key));
@@ -80,8 +83,8 @@ fn choose<'a>(
     Ok(())
 }
 
-/// A port of the routing mesh is answered before the processes of a node see it. So none is given away that somebody uses
-/// here, such as that of SSH.
+/// Rejects routing mesh ports that are in use on this host, such as the SSH port. The mesh intercepts traffic
+/// before local processes receive it.
 fn check(daemon: &Daemon, spec: &ServiceSpec, except: &[PortConfig]) -> Result<(), ApiError> {
     let meshed = spec.ports().iter().filter(|port| port.publish_mode == PublishMode::Ingress);
     for port in

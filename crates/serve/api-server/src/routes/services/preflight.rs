@@ -1,4 +1,5 @@
-//! Asks the nodes whether they could run the tasks of a service. Only a node knows its devices, runtimes and plug-ins.
+//! Preflight checks, which ask nodes whether they could run a service's tasks. Only the node itself knows its
+//! devices, runtimes and plugins.
 
 use crate::daemon::{Daemon, Shared};
 use gantry_executor::Candidate;
@@ -14,17 +15,18 @@ use http::Method;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// So many nodes are asked at most. If all of them refuse, the scheduler would hardly find one that does not.
+/// The maximum number of nodes to query. If they all reject the task, the scheduler is unlikely to find one
+/// that accepts it.
 const MAX_NODES: usize = 64;
-/// A node that takes longer might run anything.
+/// The timeout for a node's response. A node that times out is assumed to accept the task.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// `POST /gantry/tasks/check`: answers with the refusal of this node as a text, or with `null`.
+/// Handles `POST /gantry/tasks/check`. Responds with this node's reason for rejecting the task, or `null`.
 pub(super) async fn answer(daemon: Shared, Json(candidate): Json<Candidate>) -> Reply {
     stream::json(&candidate.rejection_reason(&daemon.engine, &daemon.networks).await)
 }
 
-/// A service with what it needs of a node, as far as only the managers know that.
+/// Bundles a service spec with the node requirements that only managers can derive.
 fn candidate(state: &State, spec: &ServiceSpec) -> Candidate {
     let template = &spec.task_template;
     let options = template.container_spec.iter().flat_map(|container| &container.host);
@@ -42,11 +44,11 @@ fn candidate(state: &State, spec: &ServiceSpec) -> Candidate {
     }
 }
 
-/// The questions of one rehearsal.
+/// The preflight checks of one dry run.
 pub(super) struct Preflight<'a> {
     daemon: &'a Daemon,
     here: NodeId,
-    /// Nodes that gave no answer. Nobody waits for them again.
+    /// Nodes that did not respond and are not queried again.
     silent: Vec<NodeId>,
 }
 
@@ -55,7 +57,8 @@ impl<'a> Preflight<'a> {
         Self { daemon, here: daemon.cluster.info().node_id, silent: Vec::new() }
     }
 
-    /// Fails if each node that may get a task refuses it. Usually the first one does not, and it is this one.
+    /// Fails if every eligible node rejects the service's tasks. The local node is checked first, which is
+    /// usually enough.
     pub async fn run(&mut self, state: &State, spec: &ServiceSpec) -> Result<(), ApiError> {
         if spec.is_stopped() {
             return Ok(());
@@ -78,7 +81,7 @@ impl<'a> Preflight<'a> {
         others.retain(|id| !self.silent.contains(id));
         others.truncate(MAX_NODES);
         let spec = &candidate(state, spec);
-        // A machine that is in no cluster yet has no nodes.
+        // The state has no nodes until the machine is part of a cluster.
         let (refusal, rest) = match others.split_first() {
             Some((first, rest)) if own.is_empty() => (self.ask(state, &[first], spec).await, rest),
             None if own.is_empty() && !self.here.is_empty() => return Ok(()),
@@ -86,7 +89,7 @@ impl<'a> Preflight<'a> {
                 (spec.clone().rejection_reason(&self.daemon.engine, &self.daemon.networks).await, &others[..])
             }
         };
-        // A node that can't be asked might run it.
+        // An unreachable node might be able to run the task.
         let Some(refusal) = refusal.filter(|_| !is_unknown) else { return Ok(()) };
         match rest.is_empty() || self.ask(state, rest, spec).await.is_some() {
             true => Err(ApiError::bad_request(refusal)),
@@ -94,7 +97,8 @@ impl<'a> Preflight<'a> {
         }
     }
 
-    /// A refusal, if each of these nodes has one. A node of an earlier release has none.
+    /// Returns a rejection reason if all of `nodes` reject the task. Nodes that run an older release never
+    /// reject it.
     async fn ask(&mut self, state: &State, nodes: &[&NodeId], spec: &Candidate) -> Option<String> {
         let body = serde_json::to_vec(spec).ok()?;
         let bodies = nodes.iter().map(|id| ((*id).clone(), body.clone())).collect();

@@ -1,4 +1,4 @@
-//! Which events a client sees: those of the things that it may read.
+//! Restricts the event stream to resources that the client may read.
 
 use crate::daemon::Daemon;
 use gantry_auth::Principal;
@@ -11,15 +11,16 @@ use gantry_resources::ResourceKey;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// The sight of one client that follows events.
+/// The permission filter for one event stream subscriber.
 pub struct EventVisibility {
     daemon: Arc<Daemon>,
     principal: Principal,
-    /// The things that it has seen. When one is removed, its labels can't be looked up any more.
+    /// The IDs of resources known to be visible. They are cached because a removed resource's labels cannot
+    /// be looked up.
     known: HashSet<String>,
 }
 
-/// So many things are remembered.
+/// The maximum number of cached resource IDs.
 const CACHE_CAPACITY: usize = 100_000;
 
 impl EventVisibility {
@@ -42,7 +43,7 @@ impl EventVisibility {
         sight
     }
 
-    /// Decides by the rights that the client has now.
+    /// Returns whether the client's current permissions allow it to see `event`.
     pub fn has(&mut self, event: &Event) -> bool {
         if self.principal.identity == Identity::Root {
             return true;
@@ -62,7 +63,7 @@ impl EventVisibility {
         };
         match kind {
             _ if actor.is_unlimited() => true,
-            // Their events have their labels.
+            // Container events carry the container's labels as attributes.
             Kind::Container => actor.sees(kind, name, attributes),
             Kind::Image if self.daemon.images.resolve(id).is_ok() => actor.sees(
                 kind,

@@ -1,4 +1,4 @@
-//! `/info`: facts about this daemon, and its limits.
+//! `/info`: daemon information and capabilities.
 
 use super::VERSION;
 use crate::daemon::{Daemon, Shared};
@@ -13,7 +13,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 pub(super) async fn info(daemon: Shared, call: RequestContext) -> Reply {
-    // Clients before API 1.48 warn of `false`. Since then the fields mean nothing, and are always false.
+    // Clients before API 1.48 warn if these fields are `false`. Since 1.48 they are deprecated and always
+    // false.
     let bridge_nf = (!call.since(50)).then_some(!call.since(48));
     let counts = daemon.engine.containers.counts();
     let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
@@ -112,12 +113,12 @@ fn generic_resources(daemon: &Daemon) -> Option<Vec<serde_json::Value>> {
     (!offers.is_empty()).then(|| offers.iter().map(|one| serde_json::json!(one)).collect())
 }
 
-/// By `driver-type`, clients know an engine whose images can have several platforms.
+/// Returns the storage driver status. Clients use `driver-type` to detect support for multi-platform images.
 fn driver_status() -> Vec<[String; 2]> {
     let line = |key: &str, value: &str| [key.to_owned(), value.to_owned()];
     vec![
         line("driver-type", "io.containerd.snapshotter.v1"),
-        line("Layers", "folders, one for each layer"),
+        line("Layers", "one directory per layer"),
         line("Mount API", "detached mounts (fsopen)"),
     ]
 }
@@ -132,7 +133,7 @@ fn plugins(daemon: &Daemon) -> PluginsInfo {
     }
 }
 
-/// Whether the kernel accounts swap for each cgroup.
+/// Returns whether the kernel supports per-cgroup swap accounting.
 fn swap_limit() -> bool {
     ["/sys/fs/cgroup/memory/memory.memsw.limit_in_bytes", "/sys/fs/cgroup/memory.swap.max"]
         .iter()
@@ -164,7 +165,8 @@ fn warnings(daemon: &Daemon) -> Vec<(WarningKind, String)> {
         (
             networks.guaranteed_rate() <= networks.reservable_rate().unwrap_or(0),
             Other,
-            "running tasks were promised more bandwidth than --network-rate allows now: raise it, or replace them",
+            "running tasks were guaranteed more bandwidth than --network-rate now allows: raise it, or \
+             replace the tasks",
         ),
     ];
     let failed =

@@ -1,4 +1,4 @@
-//! `/system/df`: the use of disk space.
+//! `/system/df`: disk usage.
 
 use crate::daemon::Shared;
 use crate::routes::{build, containers, images, volumes};

@@ -1,6 +1,7 @@
 //! Translates the `GET` operations of the OpenAPI document to TypeScript.
 //!
-//! The generators on npm need the JavaScript API of the TypeScript compiler, or Prettier. The dashboard has neither.
+//! The generators on npm need the JavaScript API of the TypeScript compiler, or Prettier. The dashboard has
+//! neither.
 
 use super::{fields, items, operations, references};
 use serde_json::Value;
