@@ -1,8 +1,9 @@
-//! Admission: a request may need more rights than its endpoint. A container names volumes, networks and other containers,
-//! and asks for parts of the host.
+//! Admission control: permission checks that depend on a request's contents. For example, a container
+//! references volumes, networks and other containers, and may request host access.
 //!
-//! These functions read the typed specification that the engine or the leader gets, so both see the same. They add labels to
-//! it, and put ids in place of names. The requests of who may do everything stay as they are.
+//! These functions inspect the same typed spec that the engine or leader receives, so the two cannot
+//! interpret it differently. They add labels to the spec and replace names with IDs. Requests from
+//! unrestricted principals are left unchanged.
 
 pub mod application;
 pub mod build;
@@ -21,7 +22,12 @@ use gantry_http_server::ApiError;
 use gantry_model::secret::DataSpec;
 use gantry_rbac::{Kind, Operation, Verb};
 
-/// Demands a verb for a thing that exists.
+/// Requires `verb` on an existing resource.
+///
+/// # Errors
+///
+/// Returns 403 if the principal lacks the permission. For `exec` on a container, fails like
+/// [`container::enter`].
 pub fn resource(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -37,7 +43,11 @@ pub fn resource(
     }
 }
 
-/// Admits a new secret or config, or its new labels.
+/// Admits a new secret or config, or a change to its labels.
+///
+/// # Errors
+///
+/// Returns 403 if the principal may not write the object or use its driver plugin.
 pub fn data(
     principal: &Principal,
     kind: Kind,
@@ -47,7 +57,7 @@ pub fn data(
     let name = old.map_or(&spec.name, |old| &old.name).clone();
     match kind_of_data(kind, spec) {
         same if same == kind => principal.own(kind, &name, &mut spec.labels, old.map(|old| &old.labels))?,
-        // It acts on all teams.
+        // This kind of object affects all teams.
         other => {
             principal.audit_event.is_about(Verb::Create.as_str(), other.as_str(), &name);
             principal.require(&Operation::on_all(Verb::Create, other))?;

@@ -1,5 +1,7 @@
-//! The audit log of one node: lines of JSON in a few files, of which the oldest goes. A request has a line from before its
-//! work and one from after it. Both have the same time, and the later one counts.
+//! The node's audit log, stored as JSON lines in rotated files.
+//!
+//! Each request writes one entry before it runs and one after. Both have the same timestamp, and the second
+//! supersedes the first.
 
 use gantry_rbac::audit::AuditEntry;
 use jiff::Timestamp;
@@ -11,17 +13,17 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// The size at which a new file begins.
+/// The file size in bytes at which the log is rotated.
 const MAX_FILE_SIZE: u64 = 8 << 20;
-/// So many files are kept.
+/// The number of log files to keep.
 const MAX_FILES: usize = 32;
 
-/// The files.
+/// An append-only audit log with size-based rotation.
 pub struct Log {
     dir: PathBuf,
     node: String,
     file_bytes: u64,
-    /// The last time that was given out, in nanoseconds.
+    /// The last timestamp issued, in nanoseconds since the Unix epoch.
     last: AtomicI64,
     writer: Mutex<Writer>,
 }
@@ -34,7 +36,7 @@ struct Writer {
 }
 
 impl Log {
-    /// Nothing is made before the first line.
+    /// Creates a log in `dir`. The directory and file are created on the first write.
     pub fn new(dir: PathBuf, node: &str) -> Self {
         Self {
             dir,
@@ -45,10 +47,10 @@ impl Log {
         }
     }
 
-    /// An empty line of this node, with a time of its own.
+    /// Returns an empty entry for this node with a unique timestamp.
     pub(crate) fn line(&self) -> AuditEntry {
         let now = i64::try_from(Timestamp::now().as_nanosecond()).unwrap_or_default();
-        // A clock that is set back by more than this starts anew.
+        // Keep timestamps strictly increasing unless the clock jumps back by 1 ms or more.
         let next = |last: i64| if (0..1_000_000).contains(&(last - now)) { last + 1 } else { now };
         let time = next(self.last.update(Ordering::Relaxed, Ordering::Relaxed, next));
         AuditEntry {
@@ -62,14 +64,15 @@ impl Log {
         self.dir.join(if age == 0 { "audit.log".to_owned() } else { format!("audit.log.{age}") })
     }
 
-    /// Appends a line. It survives the daemon's death at once, and the machine's a moment later.
+    /// Appends an entry without syncing. It survives a daemon crash immediately, and a host crash once the
+    /// kernel has flushed it.
     pub(crate) fn write(&self, line: &AuditEntry) -> io::Result<()> {
         let mut bytes = serde_json::to_vec(line)?;
         bytes.push(b'\n');
         let mut writer = self.writer.lock();
         let written = self.append(writer.file.take(), &bytes).map(|file| writer.file = Some(file));
         if let Some(error) = written.as_ref().err().filter(|_| !writer.has_failed) {
-            tracing::error!(%error, dir = %self.dir.display(), "write the audit log; only administrators may change things now");
+            tracing::error!(%error, dir = %self.dir.display(), "failed to write the audit log; only administrators can make changes until this is fixed");
         }
         writer.has_failed = written.is_err();
         written
@@ -93,14 +96,19 @@ impl Log {
         let mut file = File::options().create(true).read(true).append(true).mode(0o600).open(self.path(0))?;
         let (size, mut last) = (file.metadata()?.len(), [b'\n']);
         file.read_at(&mut last, size.saturating_sub(1))?;
-        // A full disk has left half a line.
+        // Terminate a partial line left by a full disk.
         if last != [b'\n'] {
             file.write_all(b"\n")?;
         }
         Ok((file, size))
     }
 
-    /// The newest lines that are wanted, the oldest of them first. Nothing before `since` is. Blocks.
+    /// Returns the newest `most` entries that match `wanted` and are not older than `since`, in chronological
+    /// order. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an existing log file cannot be opened or read.
     pub fn read(
         &self,
         since: Option<Timestamp>,
@@ -118,7 +126,7 @@ impl Log {
                 file => file?,
             };
             let changed = Timestamp::try_from(file.metadata()?.modified()?).unwrap_or(Timestamp::MAX);
-            // The times of files are coarse.
+            // Allow one second of slack, because file modification times are coarse.
             if found.len() >= most || since.is_some_and(|since| changed.as_second() + 1 < since.as_second()) {
                 break;
             }

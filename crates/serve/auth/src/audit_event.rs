@@ -1,4 +1,4 @@
-//! A visit: one request on its way into the audit log.
+//! The audit record of a request in progress.
 
 use crate::audit::Log;
 use axum::extract::FromRequestParts;
@@ -11,24 +11,24 @@ use http::request::Parts;
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
 
-/// The most characters of a client's text in a line.
+/// The maximum number of characters in a client-supplied audit field.
 const MAX_FIELD_LEN: usize = 256;
 
-/// An act that was allowed.
+/// An owned copy of an operation that was authorized.
 #[derive(Debug, Clone)]
 pub struct AllowedOperation(Verb, Kind, String, Labels);
 
 impl AllowedOperation {
-    /// The act.
+    /// Borrows the value as an [`Operation`].
     pub fn operation(&self) -> Operation<'_> {
         Operation::new(self.0, self.1, &self.2, &self.3)
     }
 }
 
-/// One request. Clones are handles to the same one.
+/// The audit record of one request. Clones share the same record.
 #[derive(Clone)]
 pub struct AuditEvent {
-    /// Where it comes from.
+    /// The origin of the request.
     pub source: Source,
     log: Arc<Log>,
     state: Arc<Mutex<State>>,
@@ -47,13 +47,15 @@ fn short(text: &str) -> String {
 }
 
 impl AuditEvent {
-    /// `request` is a method and a path, without the query: that may have secrets.
+    /// Creates an event. `request` is the method and path without the query string, which may contain
+    /// secrets.
     pub fn new(log: &Arc<Log>, source: Source, request: &str) -> Self {
         let line = AuditEntry { from: source.to_string(), request: short(request), ..log.line() };
         Self { source, log: Arc::clone(log), state: Arc::new(Mutex::new(State { line, ..State::default() })) }
     }
 
-    /// A visit for one of several things that this request does. Their lines stand for the request's own refusal.
+    /// Creates a child event for one of the request's actions. The parent's own denial is then not logged,
+    /// because the child entries cover it.
     pub(crate) fn part(&self) -> Self {
         let mut state = self.state();
         state.is_quiet = true;
@@ -66,29 +68,29 @@ impl AuditEvent {
         self.state.lock()
     }
 
-    /// Notes who the client is, or says to be, and how it shows that.
+    /// Sets the client's actual or claimed user name, and the authentication method.
     pub fn is_of(&self, user: &str, by: &str) {
         let line = &mut self.state().line;
         (line.user, line.by) = (short(user), short(by));
     }
 
-    /// Notes at which node the client is.
+    /// Records the node that forwarded the request.
     pub fn is_through(&self, node: &str) {
         self.state().line.from = format!("{} at {node}", self.source);
     }
 
-    /// Notes what the request does.
+    /// Sets the request's verb and target resource.
     pub fn is_about(&self, verb: &str, kind: &str, name: &str) {
         let line = &mut self.state().line;
         (line.verb, line.kind, line.name) = (verb.to_owned(), kind.to_owned(), short(name));
     }
 
-    /// Notes what a record of rights says after the request.
+    /// Attaches a summary of the result, such as the new contents of an RBAC record.
     pub fn has_result(&self, detail: &str) {
         self.state().line.detail = detail.chars().take(8 * MAX_FIELD_LEN).collect();
     }
 
-    /// Remembers an act on which the answer depends.
+    /// Records an authorized operation, so that a streaming response can be rechecked against it.
     pub(crate) fn has_allowed(&self, operation: &Operation<'_>) {
         self.state().allowed.push(AllowedOperation(
             operation.verb,
@@ -102,12 +104,17 @@ impl AuditEvent {
         self.state().allowed.clone()
     }
 
-    /// Keeps a refusal out of the log: one of somebody who guesses fast, one that another line has, or any while the log is not in use.
+    /// Suppresses logging of a denial. Used for throttled clients, for denials that another entry covers, and
+    /// when auditing is off.
     pub fn keep_quiet(&self) {
         self.state().is_quiet = true;
     }
 
-    /// Writes the line before anything is done, so that it is there if the daemon dies.
+    /// Writes the entry before the request runs, so that it survives a daemon crash. Later calls do nothing.
+    ///
+    /// # Errors
+    ///
+    /// Returns 503 if the audit log cannot be written.
     pub fn begin(&self) -> Result<(), ApiError> {
         let mut state = self.state();
         if std::mem::replace(&mut state.is_begun, true) {
@@ -115,12 +122,13 @@ impl AuditEvent {
         }
         self.log.write(&state.line).map_err(|error| {
             ApiError::unavailable(format!(
-                "the request is refused, because the audit log can't be written: {error}. An administrator can make room"
+                "request rejected because the audit log cannot be written: {error}. Ask an administrator \
+                 to free disk space"
             ))
         })
     }
 
-    /// Writes the line with its outcome, if the request was begun or is refused.
+    /// Writes the final entry with the outcome, if [`Self::begin`] was called or the request was denied.
     pub fn end(&self, status: StatusCode) {
         let mut state = self.state();
         let is_refused = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
@@ -133,7 +141,7 @@ impl AuditEvent {
             _ if status.is_client_error() || status.is_server_error() => Outcome::Failed,
             _ => Outcome::Done,
         };
-        // The log says so itself.
+        // `Log::write` reports its own failures.
         drop(self.log.write(&state.line));
     }
 }
@@ -142,6 +150,8 @@ impl<S: Sync> FromRequestParts<S> for AuditEvent {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
-        parts.extensions.get().cloned().ok_or_else(|| ApiError::internal("this request has passed no guard"))
+        parts.extensions.get().cloned().ok_or_else(|| {
+            ApiError::internal("the request did not pass through the authentication middleware")
+        })
     }
 }

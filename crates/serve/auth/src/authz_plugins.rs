@@ -1,5 +1,5 @@
-//! Authorization plug-ins: each is asked about every request before it is served, and about every answer before it is sent.
-//! A plug-in that cannot be asked denies.
+//! Authorization plugins. Each plugin approves every request before it is served and every response before it
+//! is sent. An unreachable plugin counts as a denial.
 
 use crate::Authorizer;
 use crate::Principal;
@@ -22,14 +22,16 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The longest body that a plug-in is shown. A longer request is refused, because nobody could decide about it.
+/// The maximum body size in bytes that is forwarded to plugins. Larger requests are rejected, because plugins
+/// could not inspect them.
 const MAX_BODY_SIZE: usize = 4 << 20;
-/// Headers with credentials, which plug-ins do not see.
+/// Credential headers, which are not forwarded to plugins.
 const SECRET_HEADERS: [&str; 4] = ["authorization", "cookie", "x-registry-auth", "x-registry-config"];
-/// The user of requests that come through a manager or the panel. Without a name they would pass for the socket's.
+/// The user name for requests forwarded by a manager or the dashboard. Without it, they would look like local
+/// socket requests.
 const CLUSTER_USER: &str = "gantry-cluster";
 
-/// What a plug-in is told. Bodies and certificates are in base64.
+/// The payload sent to a plugin. Bodies and certificates are base64-encoded.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct AuthzRequest {
@@ -59,9 +61,9 @@ struct AuthzResponse {
     msg: String,
 }
 
-/// Serves a request if all plug-ins allow it and its answer.
+/// Serves a request only if all plugins allow both the request and its response.
 pub async fn guard(State(authorizer): State<Arc<Authorizer>>, request: Request, next: Next) -> Response {
-    // This is the daemon's own look at its health. A plug-in that is gone must not get it restarted.
+    // Exempt the daemon's own health check, so that a missing plugin cannot trigger a restart.
     if matches!(request.extensions().get(), Some(Client::Cluster)) && request.uri().path() == "/_ping" {
         return next.run(request).await;
     }
@@ -78,7 +80,7 @@ async fn guarded(authorizer: &Authorizer, request: Request, next: Next) -> Resul
         body = whole.into();
     }
     if !question.request_body.is_empty() {
-        // The handlers read a body without a type as JSON. Plug-ins do so only if they are told.
+        // Handlers parse a body without a content type as JSON, but plugins need the header to do the same.
         let kind = question.request_headers.entry("Content-Type".to_owned()).or_default();
         if kind
             .split(';')
@@ -94,7 +96,7 @@ async fn guarded(authorizer: &Authorizer, request: Request, next: Next) -> Resul
     question.response_status_code = Some(head.status.as_u16());
     question.response_headers = shown(&head.headers);
     let is_json = head.headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == JSON);
-    // A stream has no end to wait for.
+    // Streaming responses cannot be buffered.
     if is_json
         && !has_credentials
         && body.size_hint().exact().is_some_and(|size| size <= MAX_BODY_SIZE as u64)
@@ -109,7 +111,7 @@ async fn guarded(authorizer: &Authorizer, request: Request, next: Next) -> Resul
 
 const JSON: &str = "application/json";
 
-/// Whether a password or a token is in an endpoint's request or answer.
+/// Returns whether an endpoint's request or response contains a password or token.
 fn has_credentials(path: &str) -> bool {
     let parts: Vec<&str> = path.split('/').skip(1).collect();
     matches!(
@@ -121,7 +123,8 @@ fn has_credentials(path: &str) -> bool {
     )
 }
 
-/// Whether an endpoint's body is an archive. The endpoint decides that, never a header that the client chooses.
+/// Returns whether an endpoint's body is an archive. This depends only on the route, never on a
+/// client-controlled header.
 fn takes_archive(method: &Method, path: &str) -> bool {
     let parts: Vec<&str> = path.split('/').skip(1).collect();
     matches!(
@@ -146,7 +149,7 @@ async fn read(body: Body) -> Result<Bytes, ApiError> {
                 "request body too large for authorization plugin: it has more than {MAX_BODY_SIZE} bytes"
             ),
         )),
-        Err(error) => Err(ApiError::bad_request(format!("read the request body: {error}"))),
+        Err(error) => Err(ApiError::bad_request(format!("failed to read the request body: {error}"))),
     }
 }
 
@@ -158,7 +161,7 @@ async fn ask(authorizer: &Authorizer, method: &str, question: &AuthzRequest) -> 
         };
         let failed = |error| {
             ApiError::internal(format!(
-                "the request is refused, because its authorization failed: {}",
+                "request rejected because its authorization failed: {}",
                 chain(&error)
             ))
         };
@@ -172,7 +175,8 @@ async fn ask(authorizer: &Authorizer, method: &str, question: &AuthzRequest) -> 
 }
 
 impl AuthzRequest {
-    /// The path is the one that chooses the handler, without the double slashes that it may have had.
+    /// Builds the payload from a request. The URI is the normalized one used for routing, without duplicate
+    /// slashes.
     fn from_parts(head: &http::request::Parts) -> Self {
         let prefix = head.extensions.get::<VersionPrefix>().map_or("", |prefix| &prefix.0);
         let mut question = Self {
@@ -194,7 +198,7 @@ impl AuthzRequest {
             }
             _ => {}
         }
-        // A user of the cluster goes by its name there, whichever way it has come.
+        // Report cluster users by their user name, regardless of the transport.
         if let Some(principal) =
             head.extensions.get::<Principal>().filter(|principal| principal.identity != Identity::Root)
         {
@@ -217,7 +221,8 @@ fn pem(certificate: &[u8]) -> String {
     format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
 }
 
-/// Headers in Go's spelling. Of several with one name, handlers read the first, so that one is shown.
+/// Converts headers to Go's canonical capitalization and omits credentials. For a repeated header, only the
+/// first value is kept, since handlers read that one.
 fn shown(headers: &HeaderMap) -> BTreeMap<String, String> {
     let capital =
         |word: &str| word.get(..1).map(|first| first.to_ascii_uppercase() + &word[1..]).unwrap_or_default();

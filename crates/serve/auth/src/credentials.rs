@@ -1,4 +1,4 @@
-//! Passwords and tokens: how they are made and checked, and how guessing them is slowed down.
+//! Creation, verification and brute-force throttling of passwords and tokens.
 
 use crate::Authorizer;
 use crate::{AuditEvent, Source};
@@ -23,16 +23,17 @@ use tokio::sync::Semaphore;
 
 /// How long a session lasts.
 pub const SESSION_TTL: Duration = Duration::from_secs(12 * 60 * 60);
-/// The length of a password, in bytes.
+/// The allowed password length in bytes.
 const PASSWORD_LEN: std::ops::RangeInclusive<usize> = 8..=1024;
-/// So many wrong passwords need no wait: from one place, and for one user from all unfamiliar places together.
+/// The number of failed attempts before backoff starts: per source, and per user across all unfamiliar
+/// sources.
 const FREE_ATTEMPTS: (u32, u32) = (5, 20);
-/// How long an unknown token waits. One that was just made is on its way to this node.
+/// How long to wait for an unknown token, which may still be replicating to this node.
 const TOKEN_REPLICATION_TIMEOUT: Duration = Duration::from_secs(1);
-/// Each hash takes a processor and 19 MiB, so this many run at a time.
+/// Limits concurrent password hashing, because each hash uses a CPU and 19 MiB of memory.
 static HASH_PERMITS: Semaphore = Semaphore::const_new(2);
 
-/// The wrong passwords and tokens that this node has seen.
+/// Counters of failed authentication attempts on this node.
 pub struct LoginThrottle {
     begun: Instant,
     counts: Mutex<Counts>,
@@ -43,7 +44,8 @@ struct Counts {
     users: Throttle<String>,
     tokens: Throttle<Source>,
     codes: Throttle<Source>,
-    /// From where each user has last logged in. Guesses of others do not make it wait there.
+    /// The source of each user's last successful login. It is exempt from the per-user limit, so attackers
+    /// cannot lock the user out.
     familiar: HashMap<String, Source>,
 }
 
@@ -92,7 +94,7 @@ impl LoginThrottle {
     }
 }
 
-/// What one guesser has: all processes of an account, or 64 bits of IPv6 addresses.
+/// Maps a source to its rate limit bucket: one per local UID, IPv4 address or IPv6 /64.
 fn throttle_key(source: Source) -> Source {
     match source {
         Source::Address(address) => Source::Address(match address.to_canonical() {
@@ -104,7 +106,7 @@ fn throttle_key(source: Source) -> Source {
     }
 }
 
-/// Counts a client that could not say who it is. If there were many from its place, it stays out of the audit log.
+/// Counts a failed authentication, and suppresses its audit entry if the source is over the limit.
 pub fn count_unauthenticated(authorizer: &Authorizer, audit_event: &AuditEvent) {
     let (mut counts, now) = authorizer.guesses.counts();
     if counts.tokens.guess(throttle_key(audit_event.source), now).is_err() {
@@ -112,7 +114,11 @@ pub fn count_unauthenticated(authorizer: &Authorizer, audit_event: &AuditEvent) 
     }
 }
 
-/// Counts a guess of a user's password, and then looks whether it is right. A guesser who has to wait gets no look.
+/// Counts a password attempt, then awaits `is_right`. A throttled attempt is not verified at all.
+///
+/// # Errors
+///
+/// Returns 429 if the source or user is throttled, or the error from `is_right`.
 pub async fn guess(
     authorizer: &Authorizer,
     audit_event: &AuditEvent,
@@ -128,7 +134,12 @@ pub async fn guess(
     Ok(is_right)
 }
 
-/// The same for the code of a provider. Each look is a request there.
+/// Counts an attempt to redeem an OIDC authorization code, then awaits `look`. Each attempt causes a request
+/// to the provider.
+///
+/// # Errors
+///
+/// Returns 429 if the source is throttled, or the error from `look`.
 pub async fn guess_code<T>(
     authorizer: &Authorizer,
     audit_event: &AuditEvent,
@@ -142,13 +153,14 @@ pub async fn guess_code<T>(
     taken.map_err(|wait| {
         ApiError::new(
             StatusCode::TOO_MANY_REQUESTS,
-            format!("too many failed log-ins: try again in {wait} seconds"),
+            format!("too many failed logins: try again in {wait} seconds"),
         )
     })?;
     look.await.inspect(|_| guesses.counts().0.codes.refund(&place))
 }
 
-/// A key for one purpose that all managers have, and nobody else. It follows from that of the cluster's CA.
+/// Derives a key for `purpose` from the cluster's CA key, so that all managers share it. Returns `None` on
+/// other nodes.
 pub fn managers_key(authorizer: &Authorizer, purpose: &str) -> Option<hmac::Key> {
     let state = authorizer.node.cluster.known_state()?;
     let ca = Some(&state.cluster()?.secrets.ca_key).filter(|key| !key.is_empty())?;
@@ -156,21 +168,31 @@ pub fn managers_key(authorizer: &Authorizer, purpose: &str) -> Option<hmac::Key>
     Some(hmac::Key::new(hmac::HMAC_SHA256, secret.as_ref()))
 }
 
-/// Bytes that nobody can guess.
+/// Returns cryptographically secure random bytes.
+///
+/// # Errors
+///
+/// Returns 500 if the system's random number generator fails.
 pub fn random<const BYTES: usize>() -> Result<[u8; BYTES], ApiError> {
     let mut bytes = [0; BYTES];
-    getrandom::fill(&mut bytes).map_err(|error| ApiError::internal(format!("draw a secret: {error}")))?;
+    getrandom::fill(&mut bytes)
+        .map_err(|error| ApiError::internal(format!("failed to generate a secret: {error}")))?;
     Ok(bytes)
 }
 
 async fn hashing<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
-    // The turn goes with the work, which a client that leaves does not end.
+    // Move the permit into the blocking task, which keeps running if the client disconnects.
     let turn = HASH_PERMITS.acquire().await;
     let done = gantry_task::spawn_blocking(move || (work(), drop(turn)).0).await;
-    done.map_err(|error| ApiError::internal(format!("hash a password: {error}")))
+    done.map_err(|error| ApiError::internal(format!("failed to hash the password: {error}")))
 }
 
-/// The record of a new password: Argon2id with 19 MiB and two passes, as OWASP advises.
+/// Hashes a new password with Argon2id, using 19 MiB and two passes as OWASP recommends.
+///
+/// # Errors
+///
+/// Returns 400 if the password is not 8 to 1024 bytes long or starts with the token prefix, and 500 if
+/// hashing fails.
 pub async fn password(user: &str, password: String) -> Result<Password, ApiError> {
     if !PASSWORD_LEN.contains(&password.len()) || password.starts_with(TOKEN_PREFIX) {
         let (least, most) = PASSWORD_LEN.into_inner();
@@ -182,12 +204,19 @@ pub async fn password(user: &str, password: String) -> Result<Password, ApiError
     let hash = move || {
         Argon2::default().hash_password_with_salt(password.as_bytes(), &salt).map(|hash| hash.to_string())
     };
-    let hash =
-        hashing(hash).await?.map_err(|error| ApiError::internal(format!("hash a password: {error}")))?;
+    let hash = hashing(hash)
+        .await?
+        .map_err(|error| ApiError::internal(format!("failed to hash the password: {error}")))?;
     Ok(Password { name: user.to_owned(), hash })
 }
 
-/// Checks a user's password. The step makes an edit fail if the password has changed since.
+/// Verifies a user's password. Returns a precondition step that fails an edit if the password has changed
+/// since.
+///
+/// # Errors
+///
+/// Returns 401 if the credentials are wrong, the user is disabled or this node is not a manager, 429 if the
+/// attempt is throttled, and 503 if the policy is unavailable.
 pub async fn check_password(
     authorizer: &Authorizer,
     audit_event: &AuditEvent,
@@ -195,12 +224,12 @@ pub async fn check_password(
     password: &str,
 ) -> Result<Step, ApiError> {
     let policy = crate::policy(authorizer)?;
-    // People type their password where the name belongs.
+    // Log only known user names, because users sometimes type their password into the name field.
     let known = policy.get::<User>(user).map_or("", |known| known.name.as_str());
     audit_event.is_of(known, "password");
     if authorizer.node.cluster.known_state().is_none() {
         return Err(ApiError::unauthorized(format!(
-            "node {} is no manager, so it knows no passwords: use a token",
+            "node {} is not a manager and cannot verify passwords: use a token",
             authorizer.node.name
         )));
     }
@@ -208,7 +237,7 @@ pub async fn check_password(
     let (hash, given) = (stored.map(|(_, stored)| stored.hash.clone()), password.to_owned());
     let is_right = hashing(move || match hash {
         Some(hash) => Argon2::default().verify_password(given.as_bytes(), hash.as_str()).is_ok(),
-        // This takes as long, so the time does not tell who exists.
+        // Hash anyway, so that response times do not reveal which users exist.
         None => Argon2::default().hash_password_with_salt(given.as_bytes(), &[0; 16]).is_ok_and(|_| false),
     });
     let is_right = guess(authorizer, audit_event, user, is_right).await?;
@@ -220,12 +249,17 @@ pub async fn check_password(
     Ok(Step::Rely(Password::key(user), entry.version))
 }
 
-/// SHA-256, in Base64 for URLs.
+/// Returns the SHA-256 digest of `text` in URL-safe base64.
 pub fn digest(text: &str) -> String {
     BASE64.encode(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()))
 }
 
-/// Stores a new token, together with other steps. `token` needs no id, hash and end.
+/// Generates a token and stores it in one edit with `steps`. The ID, hash and expiry in `token` are
+/// overwritten.
+///
+/// # Errors
+///
+/// Fails if no random bytes are available, or if the leader is unreachable or rejects the edit.
 pub async fn issue(
     authorizer: &Authorizer,
     token: Token,
@@ -241,14 +275,18 @@ pub async fn issue(
     Ok(IssuedToken { record, token: text })
 }
 
-/// A session for a user who has just shown who it is.
+/// Issues a session token for a user who has just authenticated.
+///
+/// # Errors
+///
+/// Fails if the token cannot be issued, for example because a precondition in `steps` no longer holds.
 pub async fn open_session(
     authorizer: &Authorizer,
     audit_event: &AuditEvent,
     user: &str,
     steps: Vec<Step>,
 ) -> Result<IssuedToken, ApiError> {
-    // An administrator must get in to make room on a full disk.
+    // Ignore audit failures, so that an administrator can log in to fix a full disk.
     drop(audit_event.begin());
     let token = Token {
         user: user.to_owned(),
@@ -259,7 +297,8 @@ pub async fn open_session(
     issue(authorizer, token, SESSION_TTL, steps).await
 }
 
-/// Waits a moment for rules of which something is true. They may be on their way from the leader.
+/// Waits up to one second for a policy that satisfies `holds` to replicate from the leader. Returns `None` on
+/// timeout.
 pub async fn arrival(authorizer: &Authorizer, holds: impl Fn(&Policy) -> bool) -> Option<Arc<Policy>> {
     let arrived = async {
         let mut policy = authorizer.node.cluster.policy();
@@ -271,10 +310,14 @@ pub async fn arrival(authorizer: &Authorizer, holds: impl Fn(&Policy) -> bool) -
     tokio::time::timeout(TOKEN_REPLICATION_TIMEOUT, arrived).await.ok().flatten()
 }
 
-/// The identity of whoever has the text of a token, and what it is called in the audit log. A wrong one takes a second.
+/// Authenticates a bearer token, and returns its identity and its name for the audit log.
+///
+/// # Errors
+///
+/// After a one-second wait, returns 401 if the token is unknown, or 503 if the policy is unavailable.
 pub async fn bearer(authorizer: &Authorizer, text: &str) -> Result<(Identity, String), ApiError> {
     let id = text.strip_prefix(TOKEN_PREFIX).and_then(|rest| rest.split('_').next()).unwrap_or_default();
-    // The time of this comparison tells about a hash, from which nobody finds the text.
+    // The comparison need not be constant-time, because timing could only leak the hash, not the token.
     let hash = digest(text);
     let policy =
         arrival(authorizer, |policy| policy.get::<Token>(id).is_some_and(|token| token.hash == hash)).await;

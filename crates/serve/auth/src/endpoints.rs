@@ -1,4 +1,4 @@
-//! The right that each endpoint needs. An endpoint that is missing here is for administrators.
+//! The permission that each endpoint requires. Unlisted endpoints are restricted to administrators.
 
 use crate::resource::ResourceParam;
 use gantry_rbac::Verb::{Create, Delete, Exec, Logs, Operate, Read, Update, Use};
@@ -7,34 +7,35 @@ use http::Method;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-/// What the guard demands before a handler runs.
+/// The permission check that runs before a handler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Requirement {
-    /// Nothing: every known client may look.
+    /// No check. Any authenticated client may call the endpoint.
     Nothing,
-    /// Nothing, because the handler demands what the request needs.
+    /// The handler checks permissions itself, and the request is audited.
     Handler,
-    /// The verb for the thing that the path names.
+    /// Requires the verb on the resource named in the path.
     On(Verb, ResourceParam),
-    /// The verb for some things of a kind. The handler filters its list, or demands more.
+    /// Requires the verb on at least some resources of the kind. The handler filters its results or makes
+    /// further checks.
     Any(Verb, Kind),
-    /// The verb for all things of a kind.
+    /// Requires the verb on all resources of the kind.
     All(Verb, Kind),
-    /// All rights.
+    /// Requires all permissions.
     Everything,
 }
 
 use Requirement::{All, Any, Everything, Handler, Nothing, On};
 
-/// A method or `*`, and paths as the router has them.
+/// The requirements by route. Each key is a method or `*`, followed by the router's path patterns.
 const TABLE: &[(&str, Requirement)] = &[
     ("GET /_ping /version /info /gantry/openapi.json /gantry/schedule /gantry/whoami /gantry/can-i", Nothing),
-    // Each event is filtered, and the node that is reached decides for itself.
+    // Events are filtered individually, and a tunnel's target node does its own authorization.
     ("GET /events", Nothing),
     ("POST /gantry/nodes/{id}/connect /gantry/login /gantry/login/begin /gantry/login/finish", Nothing),
     ("GET /containers/json", Any(Read, Kind::Container)),
     ("POST /containers/create /gantry/services/containers", Any(Create, Kind::Container)),
-    // The body brings its own secrets, and the container passes the usual admission.
+    // The body carries its own secrets, and the container goes through normal admission.
     ("POST /gantry/services/containers/forwarded", Any(Create, Kind::Container)),
     ("POST /containers/prune", Any(Delete, Kind::Container)),
     (
@@ -43,7 +44,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ),
     ("GET /containers/{id}/{alias}/json", Nothing),
     ("POST /containers/{id}/wait", On(Read, ResourceParam::Container)),
-    // With input, the guard demands `exec`.
+    // The guard requires `exec` instead if stdin is attached.
     ("* /containers/{id}/logs /containers/{id}/attach", On(Logs, ResourceParam::Container)),
     (
         "POST /containers/{id}/start /containers/{id}/stop /containers/{id}/restart /containers/{id}/kill",
@@ -76,9 +77,10 @@ const TABLE: &[(&str, Requirement)] = &[
     ("DELETE /images/{*rest}", Any(Delete, Kind::Image)),
     ("POST /images/prune", Any(Delete, Kind::Image)),
     ("POST /images/create /commit", Any(Create, Kind::Image)),
-    // An archive brings its own names and labels.
+    // An archive can contain arbitrary names and labels.
     ("POST /images/load", All(Create, Kind::Image)),
-    // Each build is admitted by itself, and has its own line. buildx does not show why a connection is refused.
+    // Each build is admitted and audited individually, because buildx does not show why a connection was
+    // rejected.
     ("POST /build /build/cancel /grpc /session /gantry/build /gantry/build/archive", Nothing),
     ("POST /build/prune", Handler),
     ("GET /volumes", Any(Read, Kind::Volume)),
@@ -87,7 +89,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ("GET /volumes/{*name}", On(Read, ResourceParam::Volume)),
     ("DELETE /volumes/{*name}", On(Delete, ResourceParam::Volume)),
     ("GET /gantry/volumes/backup", Any(Use, Kind::Volume)),
-    // A backup brings its own labels and options.
+    // A backup can contain arbitrary labels and options.
     ("POST /gantry/volumes/restore", Everything),
     ("GET /networks", Any(Read, Kind::Network)),
     ("POST /networks/create", Any(Create, Kind::Network)),
@@ -95,7 +97,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ("GET /networks/{id}", On(Read, ResourceParam::Network)),
     ("DELETE /networks/{id}", On(Delete, ResourceParam::Network)),
     ("POST /networks/{id}/connect /networks/{id}/disconnect", Any(Update, Kind::Container)),
-    // Jobs are services, too.
+    // These also cover jobs, so the handlers determine which kind applies.
     ("GET /services /tasks /gantry/hosts", Nothing),
     ("POST /services/create /services/{id}/update", Handler),
     ("GET /services/{id}", On(Read, ResourceParam::Service)),
@@ -104,11 +106,11 @@ const TABLE: &[(&str, Requirement)] = &[
     ("GET /tasks/{id}", On(Read, ResourceParam::Task)),
     ("GET /tasks/{id}/logs", On(Logs, ResourceParam::Task)),
     ("POST /gantry/tasks/{id}/move", On(Operate, ResourceParam::Task)),
-    // It changes nothing. The handler demands what each of the real writes needs.
+    // Read-only. The handler checks the permissions that each real write would need.
     ("POST /gantry/applications/{name}/check /gantry/applications/{name}/lock", Any(Read, Kind::Service)),
-    // It tells which files and devices the host has.
+    // Reveals which files and devices exist on the host.
     ("POST /gantry/tasks/check", Everything),
-    // It gets any image of the managers, under any name.
+    // Can fetch any image from the managers under any name.
     ("POST /gantry/tasks/images", Everything),
     ("POST /gantry/settled", Any(Read, Kind::Service)),
     ("GET /gantry/applications/{name} /gantry/applications/{name}/secret-key", Any(Read, Kind::Service)),
@@ -134,7 +136,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ("GET /configs/{id}", On(Read, ResourceParam::Config)),
     ("POST /configs/{id}/update", On(Update, ResourceParam::Config)),
     ("DELETE /configs/{id}", On(Delete, ResourceParam::Config)),
-    // Clients of services need all nodes, so names and labels do not limit this.
+    // Service commands need the full node list, so name and label selectors do not apply.
     ("GET /nodes /nodes/{id}", Any(Read, Kind::Node)),
     ("POST /nodes/{id}/update", Handler),
     ("DELETE /nodes/{id}", All(Delete, Kind::Node)),
@@ -157,7 +159,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ("PUT /gantry/resources/{kind}/{name}", Handler),
     ("DELETE /gantry/resources/{kind}/{name}", Handler),
     ("POST /gantry/upgrade/finalize", All(Update, Kind::Swarm)),
-    // Their tasks may be anything.
+    // External schedulers can launch arbitrary tasks.
     (
         "* /gantry/schedulers/{name}/subscribe /gantry/schedulers/{name}/accept /gantry/schedulers/{name}/decline",
         Everything,
@@ -167,7 +169,8 @@ const TABLE: &[(&str, Requirement)] = &[
         Everything,
     ),
     (
-        "GET /metrics /system/df /gantry/alerts /gantry/status /gantry/history /gantry/connections /gantry/gc",
+        "GET /metrics /system/df /gantry/alerts /gantry/status /gantry/history /gantry/connections \
+         /gantry/gc",
         All(Read, Kind::System),
     ),
     ("GET /gantry/volumes", All(Read, Kind::System)),
@@ -175,16 +178,16 @@ const TABLE: &[(&str, Requirement)] = &[
     ("GET /gantry/registry", All(Read, Kind::Repository)),
     ("POST /gantry/registry/prune", All(Delete, Kind::Repository)),
     ("GET /gantry/faults/{name} /gantry/faults/{name}/report /gantry/injections", All(Read, Kind::Fault)),
-    // `gantry up` looks for those of its application. For most clients the list is empty.
+    // `gantry up` lists its application's faults. Most clients get an empty list.
     ("GET /gantry/faults", Nothing),
     ("POST /gantry/faults", All(Create, Kind::Fault)),
     ("POST /gantry/faults/{name}/stop /gantry/injections/stop", All(Operate, Kind::Fault)),
     ("DELETE /gantry/faults/{name}", All(Delete, Kind::Fault)),
-    // Managers ask nodes for these.
+    // Internal endpoints that managers call on nodes.
     ("PUT /gantry/injections", Everything),
     ("* /gantry/injections/survey /gantry/injections/records/{id} /gantry/moves/{container}", Everything),
     ("GET /plugins /plugins/privileges", All(Read, Kind::Plugin)),
-    // `docker inspect` asks here for any name, and needs "not found".
+    // `docker inspect` tries this route for every name and relies on a 404.
     ("GET /plugins/{*rest}", Nothing),
     ("POST /plugins/pull /plugins/create", All(Create, Kind::Plugin)),
     ("POST /plugins/{*rest}", All(Update, Kind::Plugin)),
@@ -202,7 +205,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ),
     ("POST /gantry/panel/link", Handler),
     ("POST /gantry/panel/connect", Nothing),
-    // Managers tell each other.
+    // Internal endpoint that managers call on each other.
     ("POST /gantry/panel/end", Everything),
     ("* /containers/{id}/checkpoints /containers/{id}/checkpoints/{name}", Nothing),
     ("GET /gantry/audit", All(Read, Kind::Audit)),
@@ -224,7 +227,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ),
 ];
 
-/// For each path: methods, and what they need.
+/// `TABLE` indexed by path.
 static REQUIREMENTS: LazyLock<HashMap<&str, Vec<(&str, Requirement)>>> = LazyLock::new(|| {
     let mut needs: HashMap<_, Vec<_>> = HashMap::new();
     for (text, need) in TABLE {
@@ -234,19 +237,19 @@ static REQUIREMENTS: LazyLock<HashMap<&str, Vec<(&str, Requirement)>>> = LazyLoc
     needs
 });
 
-/// What a request needs that the router has led to this path.
+/// Returns the requirement for a method and matched route pattern.
 pub fn requirement(method: &Method, route: &str) -> Requirement {
     let method = if method == Method::HEAD { "GET" } else { method.as_str() };
     let of_route = REQUIREMENTS.get(route).map(Vec::as_slice).unwrap_or_default();
     of_route.iter().find(|(known, _)| [method, "*"].contains(known)).map_or(Everything, |(_, need)| *need)
 }
 
-/// Returns the paths that have a requirement, as the router has them.
+/// Returns the route patterns that have an explicit requirement.
 pub fn paths() -> impl Iterator<Item = &'static str> {
     REQUIREMENTS.keys().copied()
 }
 
-/// Whether a path is for clients that nobody knows yet.
+/// Returns whether a path is accessible without authentication.
 pub fn is_public(path: &str) -> bool {
     path == "/_ping" || path == "/gantry/login" || path.starts_with("/gantry/login/")
 }

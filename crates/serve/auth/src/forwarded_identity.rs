@@ -1,4 +1,5 @@
-//! The introduction: a manager that leads a client to a node's API first says who that client is. The node decides itself.
+//! Identity forwarding. A manager that proxies a client to a node's API first sends the client's identity,
+//! and the node then authorizes the requests itself.
 
 use crate::Authorizer;
 use crate::Principal;
@@ -7,7 +8,12 @@ use gantry_http_server::peer::ForwardedIdentity;
 use gantry_rbac::Identity;
 use tokio::net::UnixStream;
 
-/// Says for whom a new connection to a node's API is. Without users and sockets nothing is said, and all are root.
+/// Sends the principal's identity on a new connection to a node's API. Sends nothing if the policy is empty,
+/// since every client is then root.
+///
+/// # Errors
+///
+/// Returns 503 if writing to the stream fails.
 pub async fn forward_identity(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -23,8 +29,7 @@ pub async fn forward_identity(
         source: principal.audit_event.source,
         node: authorizer.node.name.clone(),
     };
-    introduction
-        .write(stream)
-        .await
-        .map_err(|error| ApiError::unavailable(format!("tell the node who asks: {error}")))
+    introduction.write(stream).await.map_err(|error| {
+        ApiError::unavailable(format!("failed to forward the client's identity to the node: {error}"))
+    })
 }

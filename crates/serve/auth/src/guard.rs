@@ -1,4 +1,4 @@
-//! The guard: finds out who a client is, and then whether it may use the endpoint that the router has chosen.
+//! Middleware that authenticates the client and then authorizes it for the matched endpoint.
 
 use crate::Authorizer;
 use crate::endpoints::{self, Requirement};
@@ -18,7 +18,8 @@ use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode, header};
 use std::sync::Arc;
 
-/// The first step, for every request: gives it a visit and an actor, and writes its end into the audit log.
+/// Authenticates a request, attaches its [`AuditEvent`] and [`Principal`], and audits the outcome. Runs
+/// first, for every request.
 pub async fn identify(
     State(authorizer): State<Arc<Authorizer>>,
     mut request: Request,
@@ -32,7 +33,7 @@ pub async fn identify(
     );
     request.extensions_mut().insert(audit_event.clone());
     let is_public = endpoints::is_public(request.uri().path());
-    // A token that has expired must not keep anybody from logging in.
+    // Ignore tokens on public endpoints, so that an expired one cannot prevent a login.
     let token = token(request.headers()).filter(|_| !is_public);
     let principal = match authenticate(&authorizer, &client, token, &audit_event).await {
         Ok(principal) => principal,
@@ -67,7 +68,8 @@ pub async fn identify(
     response
 }
 
-/// Other credentials in that header are for a proxy or a plug-in.
+/// Extracts a Gantry bearer token. Other `Authorization` values are meant for a proxy or plugin and are
+/// ignored.
 fn token(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     Some(token.trim())
@@ -83,7 +85,7 @@ async fn authenticate(
     let principal = |identity, by: &str| Principal::new(authorizer, identity, by, audit_event.clone());
     match (client, token) {
         (Client::Cluster, _) => principal(Identity::Root, "cluster"),
-        // A token does not widen a socket. So a stolen one is of no use in a container.
+        // Scoped sockets ignore tokens, so a stolen token is useless inside a container.
         (Client::Scoped(name, _), _) => principal(Identity::Socket(name.to_string()), "socket"),
         (Client::Forwarded(it), _) => {
             audit_event.is_through(&it.node);
@@ -105,7 +107,8 @@ async fn authenticate(
         }
         (Client::Local(process), None) => principal(Identity::User(account(process.uid)), "account"),
         (Client::Tls(chain, _), None) if chain.is_empty() => Err(ApiError::unauthorized(
-            "this API needs a client certificate or a token. Gantry's client: gantry login --cluster. Docker's: DOCKER_CUSTOM_HEADERS=\"Authorization=Bearer TOKEN\"",
+            "this API needs a client certificate or a token. Gantry's client: gantry login --cluster. \
+             Docker's: DOCKER_CUSTOM_HEADERS=\"Authorization=Bearer TOKEN\"",
         )),
         (Client::Tls(..), None) if !crate::has_users(authorizer) => principal(Identity::Root, "certificate"),
         (Client::Tls(chain, _), None) => {
@@ -120,16 +123,21 @@ async fn authenticate(
     }
 }
 
-/// The name of an account of this machine; `uid-1234` if /etc/passwd does not have it.
+/// Returns the local user name for `uid`, or a name like `uid-1234` if it is not in /etc/passwd.
 fn account(uid: u32) -> String {
     let accounts = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     gantry_linux::user::name_in(&accounts, uid).map_or_else(|| format!("uid-{uid}"), str::to_owned)
 }
 
-/// The second step, for requests that have an endpoint: demands what it needs, and writes the beginning into the audit log.
+/// Authorizes a routed request and records its start in the audit log. Runs after [`identify`].
+///
+/// # Errors
+///
+/// Returns 403 if a permission is missing, and 503 if the audit log cannot be written. Also fails if the
+/// resource in the path cannot be resolved.
 pub async fn decide(State(authorizer): State<Arc<Authorizer>>, request: Request, next: Next) -> Reply {
     let (mut parts, body) = request.into_parts();
-    // Without users and sockets, there is nothing to decide and nobody to tell apart.
+    // Access control and auditing are off until a user or socket exists.
     let is_open =
         |principal: &Principal| principal.identity == Identity::Root && principal.policy.entries().is_empty();
     let is_first =
@@ -149,7 +157,7 @@ pub async fn decide(State(authorizer): State<Arc<Authorizer>>, request: Request,
     Ok(next.run(Request::from_parts(parts, body)).await)
 }
 
-/// Returns whether the request belongs in the audit log.
+/// Enforces an endpoint's requirement, and returns whether the request should be audited.
 async fn require(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -181,14 +189,14 @@ async fn require(
             }
             let resource = match subject.find(authorizer, named, call.query.text("scope"), principal).await {
                 Ok(resource) => resource,
-                // The handler has Docker's answer for that.
+                // Let the handler return Docker's error message.
                 Err(_) if principal.is_unlimited() => return Ok(is_noted),
                 Err(error) => return Err(error),
             };
             principal.audit_event.is_about(verb.as_str(), resource.kind.as_str(), &resource.name);
             admission::resource(authorizer, principal, verb, &resource)?;
             if subject == ResourceParam::Exec {
-                // Somebody else may have created it.
+                // Another user may have created the exec as privileged.
                 let exec = gantry_engine::Processes::parse_id(named)?;
                 if authorizer.node.engine.processes.get(&exec)?.spec.privileged {
                     principal.require(&Operation::named(Verb::Use, Kind::Privileged, "mode"))?;
@@ -196,7 +204,7 @@ async fn require(
             } else if !principal.is_unlimited() {
                 parts.extensions.insert(PinnedId(resource.id));
             }
-            // Clients send many of these for one terminal.
+            // Skip auditing of exec inspect and resize, which clients send many times per terminal session.
             let route = parts.extensions.get::<MatchedPath>().map_or("", MatchedPath::as_str);
             Ok(is_noted && route != "/exec/{id}/json" && !route.ends_with("/resize"))
         }

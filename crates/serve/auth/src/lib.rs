@@ -1,18 +1,35 @@
-//! People and rights at this node (docs/rights.md). The crate `rights` decides. This module asks it, for every request.
+//! Authentication, authorization and auditing of API requests (docs/rights.md).
 //!
-//! | module | what it does |
+//! The `gantry_rbac` crate evaluates the policy, and this crate enforces it on every request. [`Authorizer`]
+//! holds the node's state, and handlers receive each client as a [`Principal`].
+//!
+//! | Module | Purpose |
 //! |---|---|
-//! | [`guard`] | the two steps before a handler: who is the client, and may it use this endpoint? |
-//! | [`endpoints`] | the right that each endpoint needs |
-//! | [`resource`] | finds the thing that a request is about |
-//! | [`admission`] | what a new container, service, volume or network needs beyond that |
-//! | [`principal`] | a known client, as handlers see it |
-//! | [`credentials`] | passwords, tokens, and the brake on guessing them |
-//! | [`providers`] | logging in by OpenID Connect |
-//! | [`audit_event`], [`audit`] | one request's line in the audit log, and the log's files |
-//! | [`sockets`] | serves the scoped sockets |
-//! | [`streams`] | cuts an answer off when its right has ended |
-//! | [`forwarded_identity`] | tells another node for whom a connection is |
+//! | [`guard`] | Authentication and authorization middleware |
+//! | [`endpoints`] | The permission that each endpoint requires |
+//! | [`resource`], [`lookup`] | Resolution of the resources that a request references |
+//! | [`admission`] | Checks on the contents of containers, services, volumes and networks |
+//! | [`principal`] | Permission checks and denial messages |
+//! | [`credentials`] | Passwords, tokens and login throttling |
+//! | [`providers`] | OpenID Connect login |
+//! | [`audit_event`], [`audit`] | Audit entries and log files |
+//! | [`sockets`] | Scoped sockets |
+//! | [`streams`] | Termination of streams whose permission was revoked |
+//! | [`forwarded_identity`] | Identity forwarding to other nodes |
+//! | [`authz_plugins`] | Docker authorization plugins |
+//! | [`registry`] | Access control for the built-in registry |
+//!
+//! Enforcement fails closed. Unlisted endpoints require all permissions, and a node that has had users but
+//! cannot load the policy admits only root.
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_auth::endpoints::{Requirement, is_public, requirement};
+//!
+//! assert!(is_public("/_ping"));
+//! assert!(matches!(requirement(&http::Method::GET, "/unlisted"), Requirement::Everything));
+//! ```
 
 pub mod admission;
 pub mod audit;
@@ -44,36 +61,37 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// How often sockets that could not be opened are tried again, and streams are checked for expired tokens.
+/// The interval for retrying sockets that failed to open, and for checking streams for expired tokens.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The name of the mark in the data folder.
+/// The name of the marker file in the data directory that records that the cluster has users.
 const USERS_MARKER_FILE: &str = "has-users";
 
-/// The parts of a node that decisions look at.
+/// The node components that authorization decisions consult.
 pub struct AuthNode {
     /// The node's name.
     pub name: String,
-    /// Holds the RBAC policy, and the services.
+    /// The cluster handle, which provides the RBAC policy and the services.
     pub cluster: gantry_cluster::Cluster,
-    /// Containers and volumes.
+    /// The engine, for looking up containers and volumes.
     pub engine: gantry_engine::Engine,
-    /// Images.
+    /// The image store.
     pub images: Arc<gantry_images::Store>,
-    /// Local networks.
+    /// The manager of node-local networks.
     pub networks: Arc<gantry_network::Networks>,
-    /// How registries and OpenID providers are reached.
+    /// The connection settings for registries and OpenID providers.
     pub registries: Arc<gantry_images::Registries>,
     /// The cgroup version of the host: 1 or 2.
     pub cgroup_version: u8,
-    /// The names of the authorization plugins, in the order in which they are asked.
+    /// The names of the authorization plugins, in call order.
     pub plugins: Vec<String>,
 }
 
-/// What this node keeps about rights. The rules themselves are the cluster's.
+/// This node's access control state. The policy itself is stored in the cluster.
 pub struct Authorizer {
     /// The objects that requests are checked against.
     pub node: AuthNode,
-    /// A file that exists while the cluster has users. A node that is locked, or has left, knows nothing else about them.
+    /// The path of a marker file that exists while the cluster has users. It is the only evidence of them on
+    /// a node that is locked or has left the cluster.
     mark: PathBuf,
     is_marked: AtomicBool,
     /// The audit log.
@@ -86,7 +104,7 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
-    /// Reads whether this node has had users.
+    /// Creates the authorizer, checking `data_root` for the marker that the cluster has users.
     pub fn open(node: AuthNode, data_root: &Path, run_root: &Path) -> Self {
         Self {
             is_marked: AtomicBool::new(has_had_users(data_root)),
@@ -113,7 +131,8 @@ impl Authorizer {
     }
 }
 
-/// Whether the cluster had users when the daemon of this folder last ran.
+/// Returns whether the cluster had users when a daemon last ran on `data_root`. Returns `true` if the marker
+/// cannot be checked.
 pub fn has_had_users(data_root: &Path) -> bool {
     data_root.join(USERS_MARKER_FILE).try_exists().unwrap_or(true)
 }
@@ -122,30 +141,36 @@ fn ignore_missing(error: std::io::Error) -> std::io::Result<()> {
     if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error) }
 }
 
-/// The rules that hold here now. It is an error if there are users, and this node does not know them.
+/// Returns the RBAC policy that is currently in effect on this node.
+///
+/// # Errors
+///
+/// Returns 503 if the node has had users but has no policy because it is locked or not in a cluster.
 pub fn policy(authorizer: &Authorizer) -> Result<Arc<Policy>, ApiError> {
     match authorizer.node.cluster.policy() {
         Some(policy) => Ok(policy),
         None if !authorizer.is_marked.load(Ordering::Relaxed) => Ok(Arc::default()),
         None => Err(ApiError::unavailable(format!(
-            "node {} has had users, and does not know their rights now: it is locked, or in no cluster. Only root at its socket may use it. To let everybody in again, remove {} and restart the daemon",
+            "node {} had access control enabled, but cannot load the policy because it is locked or not in \
+             a cluster. Only root may use it, through the local socket. To disable access control, remove \
+             {} and restart the daemon",
             authorizer.node.name,
             authorizer.mark.display()
         ))),
     }
 }
 
-/// Whether clients have to say who they are.
+/// Returns whether clients must authenticate.
 pub fn has_users(authorizer: &Authorizer) -> bool {
     policy(authorizer).map_or(true, |policy| policy.has_users())
 }
 
-/// Makes the mark, the scoped sockets and the open streams follow the rules, until `stop`.
+/// Keeps the marker file, scoped sockets and open streams in sync with the policy until `stop` is canceled.
 pub async fn follow(authorizer: Arc<Authorizer>, server: Server, stop: CancellationToken) {
     let mut policy = authorizer.node.cluster.policy();
     loop {
         if let Some(Err(error)) = policy.as_ref().map(|policy| authorizer.mark(policy.has_users())) {
-            tracing::warn!(%error, "note that this node has users");
+            tracing::warn!(%error, "failed to update the has-users marker file");
         }
         authorizer.sockets.follow(policy.as_deref(), |listener, stop| {
             server.tasks.spawn(gantry_task::boxed(gantry_http_server::serve(server.clone(), listener, stop)));

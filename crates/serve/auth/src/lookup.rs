@@ -9,8 +9,11 @@ use gantry_model::reference::Reference;
 use gantry_network::ErrorKind;
 use gantry_rbac::Labels;
 
-/// Finds a network by id, name, or unique prefix of the id. Looks in the cluster if this node has no such
-/// network.
+/// Looks up a network by ID, name or unique ID prefix, first locally and then in the cluster.
+///
+/// # Errors
+///
+/// Fails if no network matches in `scope`, the reference is ambiguous, or the cluster state is unavailable.
 pub async fn network(
     authorizer: &Authorizer,
     reference: &str,
@@ -40,7 +43,11 @@ pub async fn network(
     }
 }
 
-/// Finds a network of the cluster. A worker knows only those that it has joined.
+/// Looks up a cluster network. A worker sees only the networks that it has joined.
+///
+/// # Errors
+///
+/// Fails on a manager if the reference is ambiguous or the cluster state is unavailable.
 pub async fn cluster_network(authorizer: &Authorizer, reference: &str) -> Result<Option<Network>, ApiError> {
     if !authorizer.node.cluster.info().control_available {
         let matches = |network: &Network| network.spec.name == reference || network.id.as_str() == reference;
@@ -53,8 +60,8 @@ pub async fn cluster_network(authorizer: &Authorizer, reference: &str) -> Result
     }
 }
 
-/// The networks `host`, `none` and `bridge` for services. Each task uses that of its own node, so the name
-/// serves as the id.
+/// Returns the swarm-scoped view of `host`, `none` or `bridge`. Each task uses its own node's instance, so
+/// the name serves as the ID.
 fn of_every_node(authorizer: &Authorizer, reference: &str) -> Result<Option<Network>, ApiError> {
     let ("host" | "none" | "bridge", Ok(id)) = (reference, NetworkId::parse(reference)) else {
         return Ok(None);
@@ -65,14 +72,14 @@ fn of_every_node(authorizer: &Authorizer, reference: &str) -> Result<Option<Netw
     Ok(Some(network))
 }
 
-/// All names of one repository.
+/// Returns all local tags in a repository.
 pub fn image_tags(images: &Store, repository: &Reference) -> Vec<Reference> {
     let names = images.list().into_iter().flat_map(|image| image.repo_tags);
     let references = names.filter_map(|name| Reference::parse(&name).ok());
     references.filter(|reference| reference.name() == repository.name()).collect()
 }
 
-/// Labels of an image.
+/// Returns the labels in an image config.
 pub fn image_labels(config: &gantry_images::oci::ImageConfig) -> Labels {
     config.config.as_ref().and_then(|config| config.labels.clone()).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! The actor: a client whose identity is known, with the rights that it has for one request.
+//! The principal: an authenticated client and its permissions for one request.
 
 use crate::Authorizer;
 use crate::{AuditEvent, Source};
@@ -11,27 +11,32 @@ use gantry_rbac::{Identity, Kind, Labels, Operation, Permissions, Policy, Verb};
 use http::request::Parts;
 use std::sync::Arc;
 
-/// So many administrators are named in a refusal.
+/// The maximum number of administrators to name in a denial message.
 const MAX_LISTED_ADMINS: usize = 3;
 
-/// A known client. Handlers take it as an argument.
+/// An authenticated client. Handlers receive it as an extractor.
 #[derive(Clone)]
 pub struct Principal {
-    /// Who it has shown to be.
+    /// The authenticated identity.
     pub identity: Identity,
-    /// How it has shown that, for people.
+    /// A human-readable description of the authentication method.
     pub by: Arc<str>,
-    /// The rules at the time of its request.
+    /// The RBAC policy at the time of the request.
     pub policy: Arc<Policy>,
-    /// What it may do.
+    /// The client's effective permissions under `policy`.
     pub permissions: Permissions,
-    /// Its request.
+    /// The request's audit record.
     pub audit_event: AuditEvent,
     is_unlimited: bool,
 }
 
 impl Principal {
-    /// Looks the rights of an identity up, and notes it in the visit.
+    /// Resolves an identity's permissions and records the identity in the audit event.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the identity is unknown, disabled or expired, or if the policy is unavailable and the
+    /// identity is not root.
     pub fn new(
         authorizer: &Authorizer,
         identity: Identity,
@@ -56,12 +61,16 @@ impl Principal {
         Ok(principal)
     }
 
-    /// The same client with the rights that it has by now, for answers that go on.
+    /// Returns this principal with its current permissions, for use in long-lived responses.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the identity is no longer valid or the policy has become unavailable.
     pub fn by_now(&self, authorizer: &Authorizer) -> Result<Self, ApiError> {
         Self::new(authorizer, self.identity.clone(), &self.by, self.audit_event.clone())
     }
 
-    /// The user, `root`, or `socket:NAME`.
+    /// Returns the user name, `root`, or `socket:NAME`.
     pub fn name(&self) -> String {
         match (&self.identity, &self.permissions.user) {
             (Identity::Socket(name), _) => format!("socket:{name}"),
@@ -69,22 +78,28 @@ impl Principal {
         }
     }
 
-    /// Whether it may do everything. Then its requests are carried out as they are.
+    /// Returns whether the principal has all permissions, in which case admission leaves its requests
+    /// unchanged.
     pub fn is_unlimited(&self) -> bool {
         self.is_unlimited
     }
 
-    /// Decides.
+    /// Returns whether the principal may perform `operation`.
     pub fn may(&self, operation: &Operation<'_>) -> bool {
         self.is_unlimited || self.permissions.allow(operation)
     }
 
-    /// Whether a thing is in its lists.
+    /// Returns whether the principal may read a resource, and thus sees it in lists.
     pub fn sees(&self, kind: Kind, name: &str, labels: &Labels) -> bool {
         self.may(&Operation::new(Verb::Read, kind, name, labels))
     }
 
-    /// Refuses the request unless it may do this. An answer that goes on ends with that right.
+    /// Requires permission for `operation`. A streaming response is aborted if the permission is later
+    /// revoked.
+    ///
+    /// # Errors
+    ///
+    /// Returns 403 with the missing permission and a hint on how to get it.
     pub fn require(&self, operation: &Operation<'_>) -> Result<(), ApiError> {
         if !self.may(operation) {
             return Err(self.refuse(operation));
@@ -95,7 +110,11 @@ impl Principal {
         Ok(())
     }
 
-    /// Refuses the request unless it may do this with some things of a kind.
+    /// Requires `verb` on at least some resources of a kind.
+    ///
+    /// # Errors
+    ///
+    /// Returns 403 if no grant covers the verb and kind.
     pub fn require_some(&self, verb: Verb, kind: Kind) -> Result<(), ApiError> {
         if self.permissions.reach(verb, kind) {
             Ok(())
@@ -104,7 +123,11 @@ impl Principal {
         }
     }
 
-    /// Refuses the request unless it may do everything.
+    /// Requires all permissions.
+    ///
+    /// # Errors
+    ///
+    /// Returns 403 with the first missing permission.
     pub fn require_all(&self) -> Result<(), ApiError> {
         let each = Kind::ALL
             .iter()
@@ -113,7 +136,12 @@ impl Principal {
         each.filter(|_| !self.permissions.are_roots()).try_for_each(|operation| self.require(&operation))
     }
 
-    /// Demands the right for a new thing, and adds the labels that the grant asks for. So clients need not know them.
+    /// Requires permission for a new resource, and adds the labels that the grant selects so that clients
+    /// need not set them.
+    ///
+    /// # Errors
+    ///
+    /// Returns 403 if no grant is compatible with the name and labels.
     pub fn claim(&self, verb: Verb, kind: Kind, name: &str, labels: &mut Labels) -> Result<(), ApiError> {
         let operation = Operation::new(verb, kind, name, labels);
         if !self.is_unlimited {
@@ -122,7 +150,12 @@ impl Principal {
         Ok(())
     }
 
-    /// As [`Principal::claim`], for the thing that the request makes or changes. `old` are its labels so far.
+    /// Like [`Principal::claim`], but for the resource that the request creates or updates. `old` holds the
+    /// current labels in an update.
+    ///
+    /// # Errors
+    ///
+    /// Returns 403 if no grant is compatible with the resource, or none names a newly assigned owner.
     pub fn own(
         &self,
         kind: Kind,
@@ -138,7 +171,11 @@ impl Principal {
         owner.map_or(Ok(()), |owner| self.require_owner(&Operation::named(verb, kind, name), owner))
     }
 
-    /// Demands that a grant names the owner to whom a thing is given. An owner pays with its quota.
+    /// Requires permission to assign a resource to `owner`, whose quota it will count against.
+    ///
+    /// # Errors
+    ///
+    /// Returns 403 if no grant for the operation names that owner.
     pub fn require_owner(&self, operation: &Operation<'_>, owner: &str) -> Result<(), ApiError> {
         if self.permissions.mention(operation, OWNER_LABEL, owner) {
             return Ok(());
@@ -146,13 +183,14 @@ impl Principal {
         let right =
             format!("{},label={OWNER_LABEL}={owner}", Operation::on_all(operation.verb, operation.kind));
         Err(self.lacks(
-            &format!("give {} {} to the owner {owner}", operation.kind, operation.name),
+            &format!("assign {} {} to the owner {owner}", operation.kind, operation.name),
             &right,
             false,
         ))
     }
 
-    /// Whether it is a person at work, not a token or a socket. What a token makes must not outlast it, or be wider.
+    /// Returns whether the principal is a logged-in user or root, rather than an API token or socket. Those
+    /// must not create credentials with a longer lifetime or wider scope than their own.
     pub fn is_interactive(&self) -> bool {
         match &self.identity {
             Identity::Token(id) => self.policy.get::<Token>(id).is_some_and(|token| token.session),
@@ -161,10 +199,14 @@ impl Principal {
         }
     }
 
-    /// Writes the request into the audit log before its work, if the log is in use.
+    /// Records the start of the request in the audit log, if auditing is on.
+    ///
+    /// # Errors
+    ///
+    /// Returns 503 if the log cannot be written, unless the principal is unrestricted.
     pub fn record(&self) -> Result<(), ApiError> {
         match self.audit_event.source != Source::Cluster && !self.policy.entries().is_empty() {
-            // Somebody must be able to make room on a full disk.
+            // Administrators must still be able to fix a full disk.
             true => {
                 self.audit_event.begin().or_else(|error| if self.is_unlimited { Ok(()) } else { Err(error) })
             }
@@ -172,17 +214,18 @@ impl Principal {
         }
     }
 
-    /// Says which right is missing, and who can give it.
+    /// Builds a denial that names the missing permission and who can grant it, and records the operation in
+    /// the audit event.
     pub fn refuse(&self, operation: &Operation<'_>) -> ApiError {
         self.audit_event.is_about(operation.verb.as_str(), operation.kind.as_str(), operation.name);
         self.explain(operation)
     }
 
-    /// The same refusal, for a client that only asks.
+    /// Builds the same denial as [`Principal::refuse`] without changing the audit event.
     pub fn explain(&self, operation: &Operation<'_>) -> ApiError {
         let verb = match operation.verb {
             Verb::Logs => "read the logs of",
-            Verb::Exec => "get into",
+            Verb::Exec => "exec into",
             verb => verb.as_str(),
         };
         let deed = format!("{verb} {} {}", operation.kind, operation.name);
@@ -192,12 +235,13 @@ impl Principal {
         );
         let mut refusal = self.lacks(deed.trim_end(), &right, self.permissions.scope_refuses(operation));
         if operation.kind.grants_host_access() {
-            refusal.message += ". That right can give the machine away";
+            refusal.message += ". That permission can grant full control of the host";
         }
         refusal
     }
 
-    /// The labels by which the actor sees a thing, or such things, as words of a grant. It should get no more than those.
+    /// Returns the label selectors, in grant syntax, through which the principal can read the resource. They
+    /// keep the suggested grant as narrow as possible.
     fn team(&self, operation: &Operation<'_>) -> Option<String> {
         let seen = Operation { verb: Verb::Read, ..*operation };
         let is_seen = operation.kind.is_workload() && (operation.name.is_empty() || self.may(&seen));
@@ -209,7 +253,7 @@ impl Principal {
         })
     }
 
-    /// The client has sent these labels itself, so they may be repeated.
+    /// Builds a denial that quotes the offending labels. This leaks nothing, because the client sent them.
     fn refuse_labels(&self, operation: &Operation<'_>) -> ApiError {
         let keys = self.permissions.deciding_keys();
         let given = operation.labels.iter().filter(|(key, _)| keys.contains(key.as_str()));
@@ -232,17 +276,23 @@ impl Principal {
         };
         let remedy = match (&self.identity, &self.permissions.user) {
             (Identity::Token(_), Some(user)) if is_scope => {
-                format!("The token was made without it. {user} can make another one with --only {right}")
+                format!(
+                    "The token's scope does not include it. {user} can create another token with --only \
+                     {right}"
+                )
             }
             (_, Some(user)) if !is_scope => {
-                format!("{who} can give it: gantry user update {user} --grant-add {right}")
+                format!("{who} can grant it: gantry user update {user} --grant-add {right}")
             }
             (Identity::Socket(name), _) => {
-                format!("{who} can give it: gantry socket update {name} --only-add {right}")
+                format!("{who} can grant it: gantry socket update {name} --only-add {right}")
             }
-            _ => format!("{who} can give it"),
+            _ => format!("{who} can grant it"),
         };
-        ApiError::denied(format!("{} may not {deed}: the right {right} is missing. {remedy}", self.name()))
+        ApiError::denied(format!(
+            "{} may not {deed}: the permission {right} is missing. {remedy}",
+            self.name()
+        ))
     }
 }
 

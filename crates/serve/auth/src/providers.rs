@@ -1,13 +1,15 @@
-//! Logging in at a provider of OpenID Connect: the authorization code flow (Core 1.0, 3.1) with PKCE (RFC 7636).
+//! OpenID Connect login, using the authorization code flow (Core 1.0, 3.1) with PKCE (RFC 7636).
 //!
 //! ```text
-//! client ── begin ──► manager: an address at the provider, and a ticket
-//! browser ── logs in there ──► is sent back to the client, with a code and the state
-//! client ── finish: ticket, code, state ──► manager ── code ──► provider: an ID token ──► a user, and a session
+//! client ── begin ──► manager: returns the authorization URL and a ticket
+//! browser ── logs in at the provider ──► redirected to the client with the code and state
+//! client ── finish: ticket, code, state ──► manager ── code ──► provider: returns an ID token
+//! manager: creates or updates the user, and returns a session
 //! ```
 //!
-//! A manager keeps nothing about a log-in that has begun, so strangers can't fill its memory, and any manager can end it. State,
-//! nonce and verifier follow from the ticket, which never passes the browser's address or the provider.
+//! Managers keep no state for pending logins, so unauthenticated clients cannot exhaust their memory and any
+//! manager can finish a login. The state, nonce and verifier are derived from the ticket, which never appears
+//! in a URL or reaches the provider.
 
 mod discovery;
 mod http_client;
@@ -38,18 +40,19 @@ use std::time::{Duration, Instant};
 use ticket::Ticket;
 use user::OidcUser;
 
-/// How long what a provider says about itself is believed. Its keys are fetched for each log-in, so a rotation counts at once.
+/// How long discovery metadata is cached. Keys are fetched on every login, so key rotation takes effect
+/// immediately.
 const METADATA_TTL: Duration = Duration::from_secs(60);
 
-/// What this node remembers about providers.
+/// This node's cache of OIDC provider clients and used login tickets.
 #[derive(Default)]
 pub struct Providers {
     contacts: Mutex<HashMap<String, Arc<ProviderClient>>>,
-    /// The states of log-ins that have given a session, until their tickets end.
+    /// The `state` values of completed logins, kept until their tickets expire to prevent replay.
     used: Mutex<HashMap<String, i64>>,
 }
 
-/// The way to one provider, while its record stays the same.
+/// The client and cached metadata for one version of a provider record.
 struct ProviderClient {
     web: HttpClient,
     version: u64,
@@ -76,7 +79,7 @@ impl Providers {
         self.used.lock()
     }
 
-    /// Returns false if the ticket has given a session before.
+    /// Marks a ticket as used. Returns `false` if it was already used.
     fn spend(&self, ticket: &Ticket, now: i64) -> bool {
         let mut used = self.used();
         used.retain(|_, until| *until > now);
@@ -100,21 +103,26 @@ fn missing(policy: &Policy, name: &str) -> ApiError {
     let (name, known): (String, Vec<_>) = (name.chars().take(64).collect(), names(policy));
     let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
     ApiError::not_found(format!(
-        "no such provider: {name}. Only managers know providers, and this node knows {known}"
+        "no such provider: {name}. Providers are available only on managers; this node has {known}"
     ))
 }
 
-/// The names of the providers.
+/// Returns the names of the configured providers.
 pub fn names(policy: &Policy) -> Vec<&str> {
     policy.all::<Provider>().map(|(_, provider)| provider.name.as_str()).collect()
 }
 
-/// Whether an address leads to the browser's own machine.
+/// Returns whether `address` is an `http://` loopback URL.
 pub fn is_own_machine(address: &str) -> bool {
     address.starts_with("http://") && http_client::is_safe(address)
 }
 
-/// Begins a log-in, after which the provider sends the browser to `redirect`.
+/// Starts a login that ends with the provider redirecting the browser to `redirect`.
+///
+/// # Errors
+///
+/// Returns 404 if the provider is unknown, 502 if discovery fails, and 503 if the policy or the managers' key
+/// is unavailable.
 pub async fn begin(authorizer: &Authorizer, name: &str, redirect: &str) -> Result<PendingLogin, ApiError> {
     let contact = authorizer.providers.contact(authorizer, name)?;
     let (provider, metadata) = (&contact.web.provider, contact.metadata().await?);
@@ -136,7 +144,12 @@ pub async fn begin(authorizer: &Authorizer, name: &str, redirect: &str) -> Resul
     Ok(PendingLogin { url, state: ticket.state, ticket: text })
 }
 
-/// Ends a log-in: makes or updates the user, and gives it a session.
+/// Completes a login by creating or updating the user and opening a session.
+///
+/// # Errors
+///
+/// Returns 401 if the ticket, code or ID token is invalid, 403 if the user cannot be admitted, 429 if the
+/// source is throttled, and 502 if the provider fails. Also fails if the session cannot be stored.
 pub async fn finish(
     authorizer: &Authorizer,
     audit_event: &AuditEvent,
@@ -144,8 +157,11 @@ pub async fn finish(
 ) -> Result<IssuedToken, ApiError> {
     audit_event.is_of("", "provider");
     let (providers, now) = (&authorizer.providers, authorizer.node.cluster.now().as_second());
-    let stale =
-        || ApiError::unauthorized("this log-in was begun elsewhere, is too old, or is over: log in again");
+    let stale = || {
+        ApiError::unauthorized(
+            "this login was started elsewhere, has expired or was already completed: log in again",
+        )
+    };
     let (contact, ticket, claims) = credentials::guess_code(authorizer, audit_event, async {
         let ticket = Ticket::read(&ticket::key(authorizer)?, &back.ticket, now);
         let ticket = ticket
@@ -159,7 +175,7 @@ pub async fn finish(
     .await?;
     let person = OidcUser::from_claims(&contact.web.provider, &claims);
     let by = format!("provider {}", ticket.provider);
-    // Users that other managers have just made count.
+    // Sync with the leader to see users that other managers have just created.
     authorizer.node.cluster.state().await?;
     let (name, step) =
         person.admit(&*crate::policy(authorizer)?).map_err(|error| ApiError::forbidden(error.to_string()))?;
@@ -175,7 +191,8 @@ struct Tokens {
     access_token: String,
 }
 
-/// What the provider says about the owner of a code: in the ID token and, if that is not enough, at its endpoint for users.
+/// Exchanges an authorization code for the user's claims. Queries the UserInfo endpoint if the ID token lacks
+/// the name or groups claim.
 async fn redeem(
     contact: &ProviderClient,
     ticket: &Ticket,
@@ -183,11 +200,11 @@ async fn redeem(
     now: i64,
 ) -> Result<Vec<Claims>, ApiError> {
     let (web, provider, metadata) = (&contact.web, &contact.web.provider, contact.metadata().await?);
-    // All providers send browsers to the same address. One of them must not get another one's code (RFC 9207).
+    // All providers share one redirect URI, so check the issuer to prevent mix-up attacks (RFC 9207).
     let is_named = metadata.authorization_response_iss_parameter_supported || !back.issuer.is_empty();
     if is_named && back.issuer != metadata.issuer {
         return Err(ApiError::unauthorized(format!(
-            "the browser has not come back from the provider {}",
+            "the authorization response did not come from the provider {}",
             provider.name
         )));
     }
@@ -223,11 +240,11 @@ async fn redeem(
         return Ok(vec![signed]);
     };
     let bearer = Some(format!("Bearer {}", tokens.access_token));
-    let more: Claims = web.ask("ask about the user", endpoint, bearer, String::new()).await?;
+    let more: Claims = web.ask("fetch the user info", endpoint, bearer, String::new()).await?;
     // Core 1.0, 5.3.2.
     if more.get("sub") != signed.get("sub") {
         return Err(ApiError::unauthorized(format!(
-            "the provider {} has answered about another user",
+            "the provider {} returned claims for another user",
             provider.name
         )));
     }

@@ -1,4 +1,4 @@
-//! The warden of the daemon's registry: the cluster's users and their rights for repositories.
+//! Access control for the daemon's registry, based on cluster users and their repository permissions.
 
 use crate::Authorizer;
 use crate::{AuditEvent, Principal, Source, credentials};
@@ -18,21 +18,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long a request waits for a daemon that starts.
+/// How long a registry request waits for the daemon to finish starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
-/// So many right passwords are remembered.
+/// The maximum number of cached password verifications.
 const PASSWORD_CACHE_SIZE: usize = 10_000;
 
-/// For a user at a place: a digest of the password that was right, and of the stored hash.
+/// Maps a user and source to a digest of the verified password and the stored hash.
 type PasswordCache = HashMap<(String, Source), String>;
 
-/// Decides for the registry. That is served before the rest of the daemon is open.
+/// Authorizes requests to the registry, which starts serving before the rest of the daemon is ready.
 pub struct RegistryAuthorizer {
     had_users: bool,
     authorizer: watch::Sender<Option<Arc<Authorizer>>>,
-    /// Clients send their password with each request, and its hash is slow on purpose.
+    /// Verified passwords. Clients send the password with every request, and hashing it is deliberately slow.
     proven: Mutex<PasswordCache>,
-    /// The layers of a push come at once. They must count as one guess, so they take turns.
+    /// Serializes password checks, so that the concurrent layer uploads of a push count as one attempt.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -43,7 +43,8 @@ impl fmt::Debug for RegistryAuthorizer {
 }
 
 impl RegistryAuthorizer {
-    /// Until it has a daemon, it knows only whether this node has had users.
+    /// Creates the authorizer. Until [`Self::serve`] is called, it only knows whether this node has had
+    /// users.
     pub fn new(data_root: &Path) -> Self {
         Self {
             had_users: crate::has_had_users(data_root),
@@ -53,7 +54,7 @@ impl RegistryAuthorizer {
         }
     }
 
-    /// Gives it the daemon, which is open now.
+    /// Attaches the daemon's authorizer once it is ready, which unblocks waiting requests.
     pub fn serve(&self, authorizer: Arc<Authorizer>) {
         self.authorizer.send_replace(Some(authorizer));
     }
@@ -63,7 +64,7 @@ impl RegistryAuthorizer {
         let open = tokio::time::timeout(STARTUP_TIMEOUT, authorizer.wait_for(Option::is_some)).await;
         let open = open.ok().and_then(|open| open.ok()?.clone());
         open.ok_or_else(|| {
-            Problem::Waiting("the registry waits for its daemon, which knows the users".to_owned())
+            Problem::Waiting("the registry cannot authenticate users until the daemon has started".to_owned())
         })
     }
 
@@ -97,7 +98,7 @@ impl RegistryAuthorizer {
         Ok(AdmittedRequest { audit_event, principal })
     }
 
-    /// The actor; `None` for a client that the registry's own settings have let in.
+    /// Authenticates a client. Returns `None` if the registry's own access settings admitted it.
     async fn identify(
         &self,
         authorizer: &Authorizer,
@@ -112,16 +113,17 @@ impl RegistryAuthorizer {
             }
             Client::Anonymous => {
                 let refusal = problem(ApiError::unauthorized(
-                    "the cluster of this registry has users: log in with `docker login`. --registry-anonymous-pull lets everybody pull",
+                    "this registry's cluster has users: log in with `docker login`, or allow anonymous \
+                     pulls with --registry-anonymous-pull",
                 ));
-                // Every client begins so, to learn how to log in.
+                // Every client starts with an anonymous request to get the authentication challenge.
                 if deed == AccessAction::LogIn {
                     audit_event.keep_quiet();
                     return Err(refusal);
                 }
                 Err(refusal)
             }
-            // Each wrong password is written: the brake keeps them few.
+            // Audit every wrong password. The login throttle bounds their number.
             Client::Password { user, password } if !password.starts_with(TOKEN_PREFIX) => {
                 return self
                     .log_in(authorizer, audit_event, user, &password)
@@ -164,7 +166,8 @@ impl RegistryAuthorizer {
         Principal::new(authorizer, Identity::User(key.0), "password", audit_event.clone())
     }
 
-    /// Another password takes the right one out. Otherwise a guesser who has to wait would get fast answers here.
+    /// Checks the password cache. A mismatch evicts the entry, because a throttled attacker could otherwise
+    /// test passwords against the cache.
     fn is_proven(&self, key: &(String, Source), mark: Option<String>) -> bool {
         let mut proven = self.proven();
         let is_same = mark.is_some() && proven.get(key) == mark.as_ref();
@@ -179,7 +182,7 @@ impl RegistryAuthorizer {
     }
 }
 
-/// It changes with the user's password.
+/// Returns the cache digest for a password. It includes the stored hash, so a password change invalidates it.
 fn mark(authorizer: &Authorizer, user: &str, password: &str) -> Result<Option<String>, ApiError> {
     let policy = crate::policy(authorizer)?;
     Ok(policy.get::<Password>(user).map(|stored| credentials::digest(&format!("{} {password}", stored.hash))))

@@ -1,4 +1,4 @@
-//! The subject of a request: the thing that its path names, with the name and the labels by which rights are decided.
+//! Resolves the resource in a request path to the name and labels that authorization depends on.
 
 use crate::Authorizer;
 use crate::Principal;
@@ -18,33 +18,33 @@ use gantry_resources::silence::Silence;
 use gantry_resources::{Metadata, RawResource, from_value};
 use http::request::Parts;
 
-/// What the first parameter of a path names.
+/// The type of resource that the first path parameter identifies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum ResourceParam {
     Container,
-    /// Its container decides.
+    /// An exec instance, authorized through its container.
     Exec,
     Volume,
     Network,
     Service,
-    /// Its service decides.
+    /// A task, authorized through its service.
     Task,
     Job,
     Secret,
     Config,
 }
 
-/// A thing, as rights see it.
+/// The attributes of a resource that matter for authorization.
 #[derive(Debug, Clone)]
 pub struct Resource {
-    /// Its kind.
+    /// The RBAC kind that grants must cover.
     pub kind: Kind,
-    /// What leads to it, and to nothing else.
+    /// An unambiguous reference to the resource: its ID, or the name for a volume.
     pub id: String,
-    /// Its name.
+    /// The name that grants are matched against.
     pub name: String,
-    /// Its labels.
+    /// The labels that grants are matched against.
     pub labels: Labels,
 }
 
@@ -53,27 +53,27 @@ impl Resource {
         Self { kind, id: id.to_owned(), name: name.to_owned(), labels: labels.clone() }
     }
 
-    /// An act on it.
+    /// Returns the operation that applies `verb` to this resource.
     pub fn operation(&self, verb: Verb) -> Operation<'_> {
         Operation::new(verb, self.kind, &self.name, &self.labels)
     }
 
-    /// A container.
+    /// Returns the authorization attributes of a container.
     pub fn container(view: &ContainerView) -> Self {
         Self::new(Kind::Container, view.id.as_str(), &view.name, &view.spec.program.labels)
     }
 
-    /// A volume.
+    /// Returns the authorization attributes of a volume.
     pub fn volume(volume: &VolumeView) -> Self {
         Self::new(Kind::Volume, &volume.name, &volume.name, &volume.labels)
     }
 
-    /// A network.
+    /// Returns the authorization attributes of a network.
     pub fn network(network: &Network) -> Self {
         Self::new(Kind::Network, network.id.as_str(), &network.spec.name, &network.spec.labels)
     }
 
-    /// A service or a job.
+    /// Returns the authorization attributes of a service or job.
     pub fn service(service: &Service) -> Self {
         Self::new(
             kind_of_service(&service.spec),
@@ -83,26 +83,28 @@ impl Resource {
         )
     }
 
-    /// A secret or a config.
+    /// Returns the authorization attributes of a secret or config.
     pub fn data(kind: Kind, id: &str, spec: &DataSpec) -> Self {
         Self::new(kind_of_data(kind, spec), id, &spec.name, &spec.labels)
     }
 }
 
-/// A job is a service with labels.
+/// Returns [`Kind::Job`] if the spec's labels make it a job, and [`Kind::Service`] otherwise.
 pub fn kind_of_service(spec: &ServiceSpec) -> Kind {
     if job::is_job(spec) { Kind::Job } else { Kind::Service }
 }
 
-/// Certificates and ACME challenges are secrets and configs with Gantry's labels, and they affect all teams. So do
-/// those in which the previous release keeps resources.
+/// Returns the RBAC kind of a secret or config.
+///
+/// Objects with a `gantry.` name or label count as settings, because they affect all teams. They hold
+/// certificates, ACME challenges, and resources stored by the previous release.
 pub fn kind_of_data(kind: Kind, spec: &DataSpec) -> Kind {
     let is_harmless = |key: &str| [team::OWNER_LABEL, LABEL_PATH].contains(&key);
     let is_setting = spec.labels.keys().any(|key| key.starts_with("gantry.") && !is_harmless(key));
     if is_setting || spec.name.starts_with("gantry.") { Kind::Setting } else { kind }
 }
 
-/// Whether one of Gantry's own resources is in a principal's lists.
+/// Returns whether one of Gantry's own resources is visible to the principal.
 pub fn sees_resource(principal: &Principal, kind: &kinds::Kind, metadata: &Metadata) -> bool {
     match kind.rbac {
         // Like alerts, silences name the services of all teams.
@@ -117,7 +119,11 @@ pub fn sees_resource(principal: &Principal, kind: &kinds::Kind, metadata: &Metad
     }
 }
 
-/// Requires a verb for one of Gantry's own resources, and notes it in the audit log.
+/// Requires `verb` on one of Gantry's own resources, and sets it as the audit event's target.
+///
+/// # Errors
+///
+/// Returns 403 if the principal lacks the permission.
 pub fn require_for_resource(
     principal: &Principal,
     verb: Verb,
@@ -128,20 +134,21 @@ pub fn require_for_resource(
     if verb == Verb::Read && sees_resource(principal, kind, metadata) {
         return Ok(());
     }
-    // Resources that stand for services belong to a team. All others affect the whole cluster.
+    // Resources that represent services belong to a team. All others affect the whole cluster.
     match kind.rbac {
         Kind::Service => principal.require(&application_resource(principal, verb, metadata).operation(verb)),
         other => principal.require(&Operation::on_all(verb, other)),
     }
 }
 
-/// The name that stands for all services of an application. Only a grant that covers every name with this prefix
+/// Returns the name pattern for all of an application's services. Only a grant that covers the whole prefix
 /// matches it.
 pub(crate) fn service_pattern(application: &str) -> String {
     format!("{application}_*")
 }
 
-/// An application or a release. A grant may match either its own name, or the names of the application's services.
+/// Returns the authorization attributes of an application or release. A grant may match its own name or the
+/// names of the application's services.
 pub(crate) fn application_resource(principal: &Principal, verb: Verb, metadata: &Metadata) -> Resource {
     let own = Resource::new(Kind::Service, "", &metadata.name, &metadata.labels);
     match metadata.labels.get(LABEL_STACK) {
@@ -150,8 +157,8 @@ pub(crate) fn application_resource(principal: &Principal, verb: Verb, metadata: 
     }
 }
 
-/// A service in a release. In a release of cluster feature version 0, the labels that admission has added may be only
-/// in the metadata.
+/// Returns the authorization attributes of a service in a release. At cluster feature version 0, the labels
+/// added by admission may exist only in the release metadata.
 pub(crate) fn release_service(release: &Metadata, spec: &ServiceSpec) -> Resource {
     let mut labels = release.labels.clone();
     labels.extend(spec.labels.clone());
@@ -171,7 +178,7 @@ pub fn filter_release(principal: &Principal, release: &mut RawResource) {
     });
 }
 
-/// Whether a task is in an actor's lists.
+/// Returns whether a task is visible to the principal.
 pub fn sees_task(principal: &Principal, state: &State, task: &Task) -> bool {
     match state.service(&task.service_id) {
         Some(service) => sees_service(principal, &service.spec),
@@ -179,13 +186,13 @@ pub fn sees_task(principal: &Principal, state: &State, task: &Task) -> bool {
     }
 }
 
-/// Whether a service or a job is in an actor's lists.
+/// Returns whether a service or job is visible to the principal.
 pub fn sees_service(principal: &Principal, spec: &ServiceSpec) -> bool {
     principal.is_unlimited() || principal.sees(kind_of_service(spec), &spec.name, &spec.labels)
 }
 
 impl ResourceParam {
-    /// The usual kind of its things.
+    /// Returns the default RBAC kind for this type of resource.
     pub fn kind(self) -> Kind {
         match self {
             Self::Container | Self::Exec => Kind::Container,
@@ -198,7 +205,12 @@ impl ResourceParam {
         }
     }
 
-    /// Finds a thing as its handlers do. `scope` is the parameter of networks.
+    /// Resolves `reference` the same way as the handlers do. `scope` applies only to networks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the resource does not exist, the reference is ambiguous, or the cluster state is needed but
+    /// unavailable.
     pub async fn find(
         self,
         authorizer: &Authorizer,
@@ -206,7 +218,8 @@ impl ResourceParam {
         scope: Option<&str>,
         principal: &Principal,
     ) -> Result<Resource, ApiError> {
-        // For an administrator only the audit log wants the name, and nobody waits for a leader for that.
+        // For administrators the name is only needed for auditing, which does not justify waiting for the
+        // leader.
         let state = async || match authorizer.node.cluster.known_state() {
             Some(state) if principal.is_unlimited() => Ok(state),
             _ => authorizer.node.cluster.state().await,
@@ -246,8 +259,8 @@ impl ResourceParam {
     }
 }
 
-/// The first parameter of a path. If the guard has decided about a thing, it is that thing's id: the same name may mean
-/// another one a moment later.
+/// Extracts the first path parameter. If the guard authorized a specific resource, this is its ID instead,
+/// because a name could be reassigned between check and use.
 #[derive(Debug, Clone)]
 pub struct PinnedId(pub String);
 

@@ -1,7 +1,7 @@
-//! Scoped sockets. Every node serves each socket of the cluster at `RUN_ROOT/sockets/NAME/docker.sock`.
+//! Scoped sockets. Every node serves each of the cluster's sockets at `RUN_ROOT/sockets/NAME/docker.sock`.
 //!
-//! Only root reaches these folders on the host. Everybody may use the socket who has it mounted. A folder stays while the daemon
-//! restarts, so a container that has the folder finds the new socket.
+//! On the host only root can access these directories, but any process that has a socket mounted can use it.
+//! The directories survive daemon restarts, so a container that mounts one sees the new socket.
 
 use gantry_http_server::listen::Listener;
 use gantry_rbac::Policy;
@@ -17,17 +17,17 @@ use tokio::net::UnixListener;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// The socket's name in its folder.
+/// The socket's file name within its directory.
 const FILE: &str = "docker.sock";
 
-/// The sockets of this node.
+/// The scoped sockets that this node serves.
 pub struct Sockets {
     dir: PathBuf,
-    /// What ends each one, or why it is not open.
+    /// For each socket name, the guard that stops its server or the error from opening it.
     open: watch::Sender<BTreeMap<String, Result<DropGuard, ListenError>>>,
 }
 
-/// Why a socket is not open.
+/// A failure to open a scoped socket.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("listen on {}: {cause}", .path.display())]
 pub struct ListenError {
@@ -35,10 +35,10 @@ pub struct ListenError {
     cause: Arc<io::Error>,
 }
 
-/// What of a socket a path of the host is.
+/// The part of a scoped socket that a host path refers to.
 #[derive(Debug, PartialEq, Eq)]
 pub enum SocketPathKind {
-    /// Its folder.
+    /// The directory that contains the socket.
     Dir,
     /// The socket itself.
     File,
@@ -49,12 +49,12 @@ impl Sockets {
         Self { dir: run_root.join("sockets"), open: watch::Sender::default() }
     }
 
-    /// The path of a socket.
+    /// Returns the host path of the named socket.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.join(name).join(FILE)
     }
 
-    /// The socket to which a path of the host belongs.
+    /// Returns the socket name if `path` is the location of a scoped socket or its directory.
     pub fn at<'p>(&self, path: &'p str) -> Option<(&'p str, SocketPathKind)> {
         let rest = Path::new(path).strip_prefix(&self.dir).ok()?;
         match rest.iter().map(|part| part.to_str()).collect::<Option<Vec<_>>>()?[..] {
@@ -65,6 +65,10 @@ impl Sockets {
     }
 
     /// Waits until this node has tried to open a socket.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node could not create the socket's directory or bind the socket.
     pub async fn opened(&self, name: &str) -> Result<(), ListenError> {
         let mut open = self.open.subscribe();
         let tried = open.wait_for(|open| open.contains_key(name)).await;
@@ -72,7 +76,7 @@ impl Sockets {
         tried.map_or(Ok(()), |tried| tried[name].as_ref().map(drop).map_err(Clone::clone))
     }
 
-    /// Opens the sockets of the rules, and removes all others. While the rules are not known, nothing changes.
+    /// Opens the policy's sockets and removes all others. Does nothing if the policy is unknown.
     pub(crate) fn follow(&self, policy: Option<&Policy>, serve: impl Fn(Listener, CancellationToken)) {
         let Some(policy) = policy else { return };
         self.open.send_modify(|open| {
@@ -81,7 +85,7 @@ impl Sockets {
                 let is_gone =
                     entry.file_name().to_str().is_none_or(|name| policy.get::<Socket>(name).is_none());
                 if is_gone && let Err(error) = std::fs::remove_dir_all(entry.path()) {
-                    tracing::debug!(%error, dir = %entry.path().display(), "remove the folder of a socket");
+                    tracing::debug!(%error, dir = %entry.path().display(), "failed to remove a scoped socket's directory");
                 }
             }
             for (_, Socket { name, .. }) in policy.all::<Socket>() {
@@ -96,14 +100,15 @@ impl Sockets {
                 let stop =
                     stop.map_err(|error| ListenError { path: self.path(name), cause: Arc::new(error) });
                 if let Some(error) = stop.as_ref().err().filter(|_| !open.contains_key(name)) {
-                    tracing::warn!(%error, "open a scoped socket");
+                    tracing::warn!(%error, "failed to open a scoped socket");
                 }
                 open.insert(name.clone(), stop);
             }
         });
     }
 
-    /// Stops serving. The files stay: the start of a container would make a folder in place of a missing one.
+    /// Stops serving all sockets. The files are kept, because starting a container would create a directory
+    /// in place of a missing one.
     pub(crate) fn close(&self) {
         self.open.send_modify(BTreeMap::clear);
     }
@@ -111,12 +116,13 @@ impl Sockets {
     fn listen(&self, name: &str) -> io::Result<UnixListener> {
         let dir = self.dir.join(name);
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
-        // A mount that came first has made them with another mode.
+        // An earlier bind mount may have created the directories with another mode.
         std::fs::set_permissions(&self.dir, Permissions::from_mode(0o700))?;
         std::fs::set_permissions(&dir, Permissions::from_mode(0o755))?;
-        // A container may have been able to write into the folder. So the socket is made outside, and a link is not followed.
+        // A container may have had write access to the directory, so bind elsewhere and rename to avoid
+        // following a symlink.
         let outside = std::fs::File::open(&self.dir)?;
-        // The path of a socket may have only 107 bytes.
+        // Go through /proc, because socket paths are limited to 107 bytes.
         let fresh = format!("/proc/self/fd/{}/.new", outside.as_raw_fd());
         std::fs::remove_file(&fresh).or_else(crate::ignore_missing)?;
         let listener = UnixListener::bind(&fresh)?;

@@ -1,4 +1,4 @@
-//! Streams: answers that go on, such as logs and terminals. Their connection is cut when their client loses the right to them.
+//! Closes long-lived responses, such as logs and terminals, when their client loses permission.
 
 use crate::Principal;
 use crate::audit_event::AllowedOperation;
@@ -7,7 +7,8 @@ use gantry_rbac::{Identity, Permissions, Policy};
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 
-/// The streams of all clients but root. Who is root only because there are no users loses them with the first one.
+/// The open streams of all non-root clients. Clients that are root only because no users exist are
+/// disconnected when the first user is created.
 #[derive(Default)]
 pub struct Streams(Mutex<Vec<Stream>>);
 
@@ -22,10 +23,10 @@ impl Streams {
         self.0.lock()
     }
 
-    /// Watches a connection until it ends, or has another request.
+    /// Tracks a connection until it closes or starts another request.
     pub fn watch(&self, abort_handle: &AbortHandle, principal: &Principal) {
         let mut all = self.all();
-        // Nothing is checked while the cluster has no rules.
+        // Prune closed streams here too, because `check` does not run periodically while the policy is empty.
         if all.len() == all.capacity() {
             all.retain(|stream| stream.abort_handle.upgrade().is_some());
         }
@@ -36,7 +37,7 @@ impl Streams {
         });
     }
 
-    /// Cuts the streams that the rules do not allow any more.
+    /// Aborts the streams that the policy no longer allows.
     pub fn check(&self, policy: Option<&Policy>, now: Timestamp) {
         self.all().retain(|stream| {
             let Some(abort_handle) = stream.abort_handle.upgrade() else { return false };

@@ -1,4 +1,4 @@
-//! Permissions for an application as a whole. They are those of its services.
+//! Application-level permissions, which derive from the permissions on the application's services.
 
 use crate::Principal;
 use crate::resource::{Resource, application_resource, release_service, service_pattern};
@@ -10,8 +10,12 @@ use gantry_resources::Metadata;
 use gantry_resources::application::Application;
 use std::sync::Arc;
 
-/// Requires a verb for every service of an application. If none is left, the labels of the application decide, so
-/// that nobody takes over another team's releases and secret key.
+/// Requires `verb` on every service of an application. If it has no services, its own labels are checked, so
+/// that no one can take over another team's releases and secret key.
+///
+/// # Errors
+///
+/// Returns 403 if the principal lacks `verb` on any service, or on the empty application.
 pub fn require(principal: &Principal, state: &State, name: &str, verb: Verb) -> Result<(), ApiError> {
     if principal.is_unlimited() {
         return Ok(());
@@ -27,23 +31,36 @@ pub fn require(principal: &Principal, state: &State, name: &str, verb: Verb) -> 
     })
 }
 
-/// Requires that the creator of an application can read it while it has no services, as at the start of its first
-/// deployment. `service` is one of the admitted services.
+/// Requires that the creator of an application can read it while it has no services, as at the start of its
+/// first deployment. `service` is one of the admitted services.
+///
+/// # Errors
+///
+/// Returns 403 if the principal could not read an application with this name and the service's labels.
 pub fn require_new(principal: &Principal, name: &str, service: &Service) -> Result<(), ApiError> {
     let metadata =
         Metadata { name: name.to_owned(), labels: service.spec.labels.clone(), ..Metadata::default() };
     principal.require(&application_resource(principal, Verb::Read, &metadata).operation(Verb::Read))
 }
 
-/// Requires the permission to create an application without services, and adds the labels that the grant selects.
+/// Requires the permission to create an application without services, and adds the labels that the grant
+/// selects.
+///
+/// # Errors
+///
+/// Returns 403 if no grant allows creating services under the application's name.
 pub fn claim(principal: &Principal, name: &str, labels: &mut Labels) -> Result<(), ApiError> {
     principal
         .claim(Verb::Create, Kind::Service, name, labels)
         .or_else(|_| principal.claim(Verb::Create, Kind::Service, &service_pattern(name), labels))
 }
 
-/// Requires the permission to add a service to an application: to update the services that it has. The creator of a
-/// new application may add more, even without the verb `update`.
+/// Requires permission to add a service to an application.
+///
+/// # Errors
+///
+/// Returns 403 unless the principal may update the application or could have created all of its existing
+/// services.
 pub fn require_to_join(principal: &Principal, state: &State, name: &str) -> Result<(), ApiError> {
     let could_create =
         |service: &Arc<Service>| principal.may(&Resource::service(service).operation(Verb::Create));
@@ -54,8 +71,12 @@ pub fn require_to_join(principal: &Principal, state: &State, name: &str) -> Resu
     require(principal, state, name, Verb::Update)
 }
 
-/// Requires the permission to read every service of a release. A client is served only the services that it may read,
-/// and its rollback would lack the others.
+/// Requires permission to read every service of a release. A client receives only the services that it may
+/// read, so its rollback would omit the others.
+///
+/// # Errors
+///
+/// Returns 403 if the principal may not read one of the services.
 pub fn require_release(
     principal: &Principal,
     state: &State,

@@ -1,5 +1,5 @@
-//! The admission of builds. What a Dockerfile needs shows only while it is built, so the builder asks step by step, and each
-//! answer follows the rights of that moment.
+//! Build admission. A Dockerfile's requirements become known only during the build, so the builder checks
+//! each step against the client's current permissions.
 
 use super::host::HostAdmission;
 use super::{container, image, network};
@@ -21,7 +21,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// With whom an actor's builds share what is kept: with those who always have the same rights.
+/// Returns the principal's build tenant. Only principals that always have identical permissions share a
+/// tenant and its cached state.
 pub fn tenant(principal: &Principal) -> Tenant {
     let (name, entry) = match (&principal.identity, &principal.permissions.user) {
         _ if principal.is_unlimited() => return Tenant::default(),
@@ -33,11 +34,16 @@ pub fn tenant(principal: &Principal) -> Tenant {
             (principal.name(), user.as_ref().and_then(|user| Some(principal.policy.entry::<User>(user)?.0)))
         }
     };
-    // Somebody else may get the name later.
+    // Include the creation time, because the name may be reused later.
     Tenant::named(&entry.map_or(name.clone(), |entry| format!("{name} since {}", entry.created_at)))
 }
 
-/// Decides with the rights that a client has by now. A refusal gets a line of its own in the audit log.
+/// Runs `decision` with the client's current permissions. A denial gets its own audit log entry.
+///
+/// # Errors
+///
+/// Fails if the client's identity is no longer valid, the policy is unavailable, or `decision` returns an
+/// error.
 pub fn decide<T>(
     authorizer: &Authorizer,
     client: &Principal,
@@ -48,20 +54,27 @@ pub fn decide<T>(
     principal.and_then(|principal| decision(&principal)).inspect_err(|error| audit_event.end(error.status))
 }
 
-/// One admitted build.
+/// A build that has passed admission, and the policy that authorizes its steps.
 pub struct AdmittedBuild {
     authorizer: Arc<Authorizer>,
     client: Principal,
     tenant: Tenant,
-    /// The labels that its client has asked for. They are those of its processes, too.
+    /// The labels that the client requested, which also apply to the build's containers.
     labels: Labels,
-    /// Its lines in the audit log: for each name that it gives, and each image that it uses. None if the log is not in use.
+    /// The audit events for each tag that the build creates and each image that it uses, or `None` if the
+    /// build is not audited.
     visits: Option<Mutex<BTreeMap<(&'static str, String), AuditEvent>>>,
     is_refused: AtomicBool,
 }
 
 impl AdmittedBuild {
-    /// Admits a build whose image is to get these names and labels, and writes its beginning into the audit log.
+    /// Admits a build that will produce an image with these names and labels, and records its start in the
+    /// audit log.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client may not create the image, its identity or tenant is no longer valid, or a
+    /// restricted client's audit entry cannot be written.
     pub fn begin(
         authorizer: &Arc<Authorizer>,
         client: &Principal,
@@ -69,12 +82,12 @@ impl AdmittedBuild {
         labels: &Labels,
     ) -> Result<Arc<Self>, ApiError> {
         let (labels, is_noted) = decide(authorizer, client, |principal| {
-            // The client's sessions are those of the tenant that it had when it connected.
+            // The client's build sessions belong to the tenant that it had when it connected.
             if tenant(principal) != tenant(client) {
-                return Err(ApiError::denied("the client's rights have changed. Build again"));
+                return Err(ApiError::denied("the client's permissions have changed; run the build again"));
             }
             let labels = match own(authorizer, principal, names, labels.clone()) {
-                // Perhaps no image comes of it.
+                // An untagged build may not produce an image at all.
                 Err(_) if names.is_empty() => {
                     principal.require_some(Verb::Create, Kind::Image).map(|()| Labels::new())
                 }
@@ -95,7 +108,7 @@ impl AdmittedBuild {
         Ok(Arc::new(pass))
     }
 
-    /// Writes into the audit log that the build begins to do something with an image.
+    /// Records in the audit log that the build is starting to create or use an image.
     fn audit_begin(&self, verb: Verb, name: String) -> Result<(), ApiError> {
         let Some(visits) = &self.visits else { return Ok(()) };
         let mut visits = visits.lock();
@@ -117,12 +130,17 @@ impl AdmittedBuild {
         }
     }
 
-    /// Admits a finished image under these names. Returns it with the labels that make it the client's.
+    /// Admits a finished image under `names`, and returns it with the client's ownership labels.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client's current permissions do not allow creating the image under every name.
     pub fn image(&self, built: &Arc<BuiltImage>, names: &[Reference]) -> Result<Arc<BuiltImage>, Error> {
         let found = crate::lookup::image_labels(&built.config);
         let labels = self.decide(|principal| {
             own(&self.authorizer, principal, names, found.clone()).or_else(|_| {
-                // The Dockerfile or its base has named another team. The grant counts.
+                // The Dockerfile or base image carries another team's labels. The client's grant takes
+                // precedence.
                 let (keys, mut labels) = (principal.permissions.deciding_keys(), found.clone());
                 labels.retain(|key, _| key != OWNER_LABEL && !keys.contains(key.as_str()));
                 labels.extend(built.request.options.labels.clone());
@@ -138,6 +156,10 @@ impl AdmittedBuild {
     }
 
     /// Admits the push of an image that was just built.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image does not exist or the client may not use it.
     pub fn push(&self, name: &Reference) -> Result<(), Error> {
         self.decide(|principal| {
             image::require(&self.authorizer, principal, Verb::Use, &name.familiar()).map(drop)
@@ -156,7 +178,7 @@ impl AdmittedBuild {
         Cause::Refused(error.message).into()
     }
 
-    /// A step needs what a container needs that is like it.
+    /// Admits a build step, which needs the same permissions as an equivalent container.
     async fn admit(&self, principal: &Principal, spec: &mut Spec) -> Result<(), ApiError> {
         if principal.is_unlimited() {
             return Ok(());
@@ -174,7 +196,8 @@ impl AdmittedBuild {
     }
 }
 
-/// Demands the right to make an image with all of these names. Returns its labels with those that the grants ask for.
+/// Requires permission to create an image under each name. Returns `labels` plus the labels that the grants
+/// require.
 fn own(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -186,9 +209,11 @@ fn own(
     }
     for name in names {
         image::create(authorizer, principal, Some(name), &mut labels)?;
-        // Others trust that only a registry says what a digest means.
+        // Other users rely on digest references coming only from a registry.
         if name.digest().is_some() && !principal.is_unlimited() {
-            return Err(ApiError::denied(format!("a build can't give an image the digest in {name}")));
+            return Err(ApiError::denied(format!(
+                "a build cannot tag an image with the digest reference {name}"
+            )));
         }
     }
     Ok(labels)
@@ -206,7 +231,7 @@ impl BuildPolicy for AdmittedBuild {
             let operation = Operation::new(Verb::Use, Kind::Image, &shown, &labels);
             match self.authorizer.node.images.resolve(&name.to_string()) {
                 Ok(_) => principal.require(&operation),
-                // The name is the beginning of its id.
+                // The name is a prefix of the image ID.
                 Err(_) if image::may(principal, Verb::Use, &id, &image.repo_tags, &labels) => Ok(()),
                 Err(_) => Err(principal.refuse(&operation)),
             }
@@ -233,7 +258,7 @@ impl BuildPolicy for AdmittedBuild {
             let host = HostAdmission { authorizer: &self.authorizer, principal, labels: &self.labels };
             host.part(Kind::HostNetwork, "download").map_err(|mut refusal| {
                 refusal.message +=
-                    &format!(". The daemon would fetch from {what}, with all that the host can reach");
+                    &format!(". The daemon would fetch from {what} using the host's network access");
                 refusal
             })
         })

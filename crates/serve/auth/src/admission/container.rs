@@ -1,4 +1,4 @@
-//! The admission of containers.
+//! Container admission.
 
 use super::host::HostAdmission;
 use super::{image, network, volume};
@@ -10,7 +10,12 @@ use gantry_http_server::ApiError;
 use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
 use gantry_rbac::{Kind, Labels, Verb};
 
-/// Admits a new container, and creates it.
+/// Admits and creates a container.
+///
+/// # Errors
+///
+/// Returns 403 if the principal may not create the container, or use a resource or host feature that it
+/// references. Also fails if a referenced resource is missing or the engine cannot create the container.
 pub async fn create(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -19,7 +24,7 @@ pub async fn create(
     admit(authorizer, principal, &mut request).await?;
     let is_unnamed = request.name.is_none();
     let created = authorizer.node.engine.containers.create(request).await?;
-    // The audit log shall have the name that the engine has made up.
+    // Record the generated name in the audit log.
     if let Some(view) = (is_unnamed && !principal.policy.entries().is_empty())
         .then(|| authorizer.node.engine.containers.get(created.id.as_str()).ok())
         .flatten()
@@ -74,17 +79,21 @@ async fn admit(
     Ok(())
 }
 
-/// A container with these labels would pass for a task, or get the state of one.
+/// Rejects reserved labels, which would let a container impersonate a task or inherit its state.
+///
+/// # Errors
+///
+/// Returns 403 if any label is reserved for task containers.
 pub fn check_labels(labels: &Labels) -> Result<(), ApiError> {
     match labels.keys().find(|key| gantry_engine::is_own_label(key)) {
-        Some(key) => Err(ApiError::denied(format!("the label {key} is for the containers of tasks"))),
+        Some(key) => Err(ApiError::denied(format!("the label {key} is reserved for task containers"))),
         None => Ok(()),
     }
 }
 
-/// Demands the containers with which a new one shares something.
+/// Requires access to the containers that the new one links to or shares namespaces or volumes with.
 fn neighbours(authorizer: &Authorizer, principal: &Principal, spec: &mut Spec) -> Result<(), ApiError> {
-    // After "not found", clients would pull the image.
+    // Avoid a 404, which would make clients pull the image.
     let invalid = |error: ApiError| {
         if error.status == http::StatusCode::NOT_FOUND { ApiError::bad_request(error.message) } else { error }
     };
@@ -98,7 +107,8 @@ fn neighbours(authorizer: &Authorizer, principal: &Principal, spec: &mut Spec) -
     {
         *other = enter(authorizer, principal, other).map_err(invalid)?.id.to_string();
     }
-    // On the default bridge, a link shows the other's environment. On other networks it is only a name.
+    // On the default bridge, a link exposes the other container's environment. On other networks it is only
+    // an alias.
     let is_bridge = |name: &String| {
         authorizer.node.networks.inspect(name).is_ok_and(|network| network.spec.name == NetworkMode::BRIDGE)
     };
@@ -114,7 +124,13 @@ fn neighbours(authorizer: &Authorizer, principal: &Principal, spec: &mut Spec) -
     Ok(())
 }
 
-/// Demands the right to get into a container. Whoever is inside has all that the container has of the host.
+/// Requires permission to exec into a container. A process in the container inherits its host access, so the
+/// principal needs those permissions too.
+///
+/// # Errors
+///
+/// Returns 404 if the container does not exist, and 403 if the principal lacks `exec` or any host access that
+/// the container has.
 pub fn enter(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -127,7 +143,8 @@ pub fn enter(
     }
     let host = HostAdmission { authorizer, principal, labels: &view.spec.program.labels };
     let inherits = |mut refusal: ApiError| {
-        refusal.message += &format!(". Container {} has that, and so would whoever gets into it", view.name);
+        refusal.message +=
+            &format!(". Container {} has this access, and anyone who enters it would gain it too", view.name);
         refusal
     };
     host.confinement(&view.spec).map_err(inherits)?;
@@ -144,7 +161,7 @@ pub fn enter(
     {
         host.part(Kind::HostNetwork, "host").map_err(inherits)?;
     }
-    // A container can only share the processes of an older one, so this ends.
+    // The recursion terminates, because a container can only join the PID namespace of an older one.
     if let PidMode::Container(other) = &view.spec.pid {
         enter(authorizer, principal, other)?;
     }

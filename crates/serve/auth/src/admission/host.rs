@@ -1,4 +1,5 @@
-//! The parts of the host that a container may ask for. Each needs a right of its own, because most of them give the machine away.
+//! Admission of host access. Each host feature needs its own permission, because most of them grant root on
+//! the host.
 
 use crate::Authorizer;
 use crate::Principal;
@@ -11,7 +12,7 @@ use gantry_model::container::{
 use gantry_rbac::record::Socket;
 use gantry_rbac::{Identity, Kind, Labels, Operation, Verb};
 
-/// The options of log drivers that name no address and no file.
+/// Log driver options that reference neither a network address nor a file.
 const LOG_OPTIONS: [&str; 10] = [
     "max-size",
     "max-file",
@@ -25,27 +26,36 @@ const LOG_OPTIONS: [&str; 10] = [
     "env-regex",
 ];
 
-/// Demands rights for one container or service.
+/// Checks host access permissions for one container or service.
 #[derive(Clone, Copy)]
 pub struct HostAdmission<'a> {
-    /// This node.
+    /// This node's authorizer.
     pub authorizer: &'a Authorizer,
-    /// Who asks.
+    /// The client that made the request.
     pub principal: &'a Principal,
     /// The labels of the container or service.
     pub labels: &'a Labels,
 }
 
 impl HostAdmission<'_> {
-    /// Demands the use of one part.
+    /// Requires the `use` permission on one host feature.
+    ///
+    /// # Errors
+    ///
+    /// Returns 403 if the principal lacks that permission.
     pub fn part(&self, kind: Kind, name: &str) -> Result<(), ApiError> {
         self.principal.require(&Operation::new(Verb::Use, kind, name, self.labels))
     }
 
-    /// Demands all that loosens a container's confinement, apart from its mounts.
+    /// Requires permission for every setting that weakens a container's isolation, except mounts.
+    ///
+    /// # Errors
+    ///
+    /// Returns 403 for the first privileged option, capability, device or host namespace that the principal
+    /// may not use.
     pub fn confinement(&self, spec: &Spec) -> Result<(), ApiError> {
         let config = self.authorizer.node.engine.config();
-        // All fields are named, so that a new one can't be forgotten.
+        // Destructure exhaustively, so that a new field causes a compile error.
         let Security {
             privileged,
             cap_add,
@@ -57,7 +67,7 @@ impl HostAdmission<'_> {
         } = &spec.security;
         let SecurityOptions { no_new_privileges, writable_cgroups, seccomp, apparmor, label } = options;
         let Resources { cgroup_parent, devices, device_cgroup_rules, device_requests, .. } = &spec.resources;
-        // With version 1, a container sees only its own ones in any case.
+        // With cgroup v1, a container only ever sees its own cgroups.
         let sees_all_cgroups = self.authorizer.node.cgroup_version == 2
             && spec.cgroup_namespace == Some(CgroupNamespace::Host)
             && config.default_cgroup_namespace != spec.cgroup_namespace;
@@ -80,7 +90,7 @@ impl HostAdmission<'_> {
             ),
             ("cgroups", *writable_cgroups == Some(true) || !cgroup_parent.is_empty() || sees_all_cgroups),
             ("device-rules", !device_cgroup_rules.is_empty()),
-            // Runtimes take orders by annotations, and the default one may be a sandbox.
+            // Annotations can reconfigure a runtime, and the default runtime may be a sandbox.
             (
                 "runtime",
                 !spec.annotations.is_empty()
@@ -117,7 +127,13 @@ impl HostAdmission<'_> {
         }
     }
 
-    /// The daemon sends the lines, from the host, and reads the files that the options name.
+    /// Checks log driver options. The daemon ships logs from the host's network and reads any files that the
+    /// options name.
+    ///
+    /// # Errors
+    ///
+    /// Returns 403 if an option is not known to be safe and the principal lacks host network access for
+    /// `log-driver`.
     pub fn log(&self, log: &Log) -> Result<(), ApiError> {
         if log.options.keys().all(|key| LOG_OPTIONS.contains(&key.as_str())) {
             return Ok(());
@@ -125,24 +141,35 @@ impl HostAdmission<'_> {
         self.part(Kind::HostNetwork, "log-driver")
     }
 
-    /// Demands the path of a new mount, if it has one.
+    /// Checks the host path of a bind mount. Other mount types always pass.
+    ///
+    /// # Errors
+    ///
+    /// Returns 403 if the principal may not mount the path, or if a scoped socket's directory would be
+    /// writable.
     pub fn mount(&self, mount: &ContainerMount) -> Result<(), ApiError> {
         let MountSource::Bind { path, .. } = &mount.source else { return Ok(()) };
         self.path(path, mount.rw)?;
         match self.authorizer.sockets.at(path) {
             Some((name, SocketPathKind::Dir)) if mount.rw => Err(ApiError::forbidden(format!(
-                "the folder of socket {name} must be mounted read-only, or the container could put another socket there"
+                "the directory of socket {name} must be mounted read-only, or the container could replace \
+                 the socket"
             ))),
             _ => Ok(()),
         }
     }
 
-    /// Demands a path of the host.
+    /// Requires permission to mount a host path.
+    ///
+    /// # Errors
+    ///
+    /// Returns 403 if the principal may not mount the path in this mode, or may not use the scoped socket at
+    /// that path.
     pub fn path(&self, path: &str, is_writable: bool) -> Result<(), ApiError> {
         let socket =
             self.authorizer.sockets.at(path).and_then(|(name, _)| self.principal.policy.get::<Socket>(name));
         if let Some(socket) = socket {
-            // These give nothing that the actor does not have.
+            // The principal's own sockets grant no additional permissions.
             let is_own = self.principal.identity == Identity::Socket(socket.name.clone())
                 || !self.principal.permissions.are_narrowed()
                     && self.principal.permissions.user.as_deref() == Some(&socket.user);
@@ -157,24 +184,25 @@ impl HostAdmission<'_> {
             refusal.message += &match &self.principal.identity {
                 _ if !path.ends_with(".sock") => String::new(),
                 Identity::Socket(name) => format!(
-                    ". A container may have this client's own socket: {}",
+                    ". A container may mount this client's own socket: {}",
                     self.authorizer.sockets.path(name).display()
                 ),
-                _ => ". For the daemon's API there are scoped sockets: gantry socket create".to_owned(),
+                _ => ". To give a container API access, use a scoped socket: gantry socket create".to_owned(),
             };
             refusal
         })
     }
 }
 
-/// Whether a container would go before the host's own processes.
+/// Returns whether these settings would give a container priority over host processes.
 pub fn has_priority(resources: &Resources) -> bool {
     resources.cpu_realtime_runtime != 0
         || resources.oom_kill_disable == Some(true)
         || resources.ulimits.iter().any(|limit| matches!(limit.name.as_str(), "rtprio" | "nice"))
 }
 
-/// A path with `..` stays as it is: after a link, that leads elsewhere than it seems.
+/// Normalizes an absolute path. A path with `..` is left unchanged, because symlinks make lexical resolution
+/// unsafe.
 fn clean(path: &str) -> String {
     let is_plain = path.starts_with('/') && path.split('/').all(|part| part != "..");
     if is_plain { clean_path(path).to_string_lossy().into_owned() } else { path.to_owned() }

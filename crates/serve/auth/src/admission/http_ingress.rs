@@ -1,5 +1,5 @@
-//! The admission of host names at the front door: a service must not take the requests for another team's,
-//! nor decide who may come in there.
+//! HTTP ingress admission, which prevents a service from capturing another team's traffic or controlling its
+//! authentication.
 
 use super::host::HostAdmission;
 use crate::Principal;
@@ -21,12 +21,13 @@ fn ingress_options(spec: &ServiceSpec) -> ServiceRoutes {
     labels::read(&service, &NamedMiddlewares::from_services([&service].into_iter()))
 }
 
-/// The names of the routes for TCP. They may begin with a star.
+/// Returns the server names of the TCP routes, which may start with a wildcard.
 fn tcp_names(options: &ServiceRoutes) -> impl Iterator<Item = String> {
     options.tcp.iter().flat_map(|route| &route.names).map(|name| name.to_ascii_lowercase())
 }
 
-/// The host names of a service. A route without any counts as a star with all that decides which requests it takes.
+/// Returns a service's hostnames. A route without a hostname is represented as `*` followed by its priority
+/// and rule.
 fn hosts_of(spec: &ServiceSpec) -> BTreeSet<String> {
     let options = ingress_options(spec);
     let of_route = |route: &Route| match route.rule.hosts() {
@@ -36,7 +37,8 @@ fn hosts_of(spec: &ServiceSpec) -> BTreeSet<String> {
     options.routes.iter().flat_map(of_route).chain(tcp_names(&options)).collect()
 }
 
-/// Whether a service answers for a host now. One that takes all hosts only gets what nobody else wants.
+/// Returns whether a service's routes claim `host`. Catch-all routes do not count, because they only receive
+/// unclaimed traffic.
 fn has(options: &ServiceRoutes, host: &str) -> bool {
     let is_below =
         |own: &str| own.strip_prefix('*').is_some_and(|end| !end.is_empty() && host.ends_with(end));
@@ -44,7 +46,12 @@ fn has(options: &ServiceRoutes, host: &str) -> bool {
         || tcp_names(options).any(|own| own == host || is_below(&own))
 }
 
-/// Admits what the labels of a service did not ask for before.
+/// Admits the hostnames and middlewares that `spec` adds relative to `old`.
+///
+/// # Errors
+///
+/// Returns 403 if they overlap with a service that the principal may not update, or if the principal may not
+/// use a wildcard hostname or have the proxy call an external URL.
 pub fn admit(
     host: HostAdmission<'_>,
     state: &State,
@@ -56,8 +63,13 @@ pub fn admit(
     admit_links(host, state, spec, old, on_overlap)
 }
 
-/// Refuses a rollback that would take a name from a service of another owner. The submitter did not write the spec, so
-/// it is not enough that they may update both services.
+/// Admits a rollback's hostnames and middlewares. The submitter did not write the spec, so permission to
+/// update both services does not justify an overlap.
+///
+/// # Errors
+///
+/// Returns 409 on an overlap with another owner's service, and 403 if the principal may not use a wildcard
+/// hostname or have the proxy call an external URL.
 pub fn admit_rollback(
     host: HostAdmission<'_>,
     state: &State,
@@ -101,9 +113,9 @@ fn admit_links(
         let reason =
             match defined.iter().find(|name| theirs.defined.contains(*name) || theirs.used.contains(*name)) {
                 Some(name) => format!("has the middleware {name}"),
-                None if asked.contains(&other.spec.name) => "would be asked by forwardauth".to_owned(),
+                None if asked.contains(&other.spec.name) => "would receive forwardauth requests".to_owned(),
                 None if old.is_none() && theirs.asked.contains(&spec.name) => {
-                    format!("would ask {} by forwardauth", spec.name)
+                    format!("would send forwardauth requests to {}", spec.name)
                 }
                 None => continue,
             };
@@ -112,7 +124,8 @@ fn admit_links(
     Ok(())
 }
 
-/// The other services, each with its specification, and with the one that a failed update would bring back.
+/// Iterates over all other services with their current spec and, during an update, the spec that a rollback
+/// would restore.
 fn others<'s>(
     state: &'s State,
     spec: &'s ServiceSpec,
@@ -141,11 +154,11 @@ fn admit_hosts(
 ) -> Result<(), ApiError> {
     let new = &hosts_of(spec) - &old.map(hosts_of).unwrap_or_default();
     if new.iter().any(|host| host.contains('*')) {
-        // It can take the requests of any team, so the permission must not be limited to a label.
+        // A wildcard can capture any team's traffic, so the permission must not be limited to a label.
         let operation = Operation::on_all(Verb::Update, Kind::Service);
         let refusal = |_| {
             principal.lacks(
-                "use a wildcard host name",
+                "use a wildcard hostname",
                 &operation.to_string(),
                 principal.permissions.scope_refuses(&operation),
             )
@@ -155,7 +168,7 @@ fn admit_hosts(
     for (other, labelled) in others(state, spec).take_while(|_| !new.is_empty()) {
         let theirs = ingress_options(labelled);
         if let Some(host) = new.iter().find(|host| has(&theirs, host)) {
-            on_overlap(other, &format!("has the host name {host}"))?;
+            on_overlap(other, &format!("has the hostname {host}"))?;
         }
     }
     Ok(())

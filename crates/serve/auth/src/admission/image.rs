@@ -1,4 +1,5 @@
-//! The admission of images. All teams of a node share their names, so a team must not put its image under another's name.
+//! Image admission. All teams on a node share one image namespace, so a team must not be able to take over
+//! another team's tag.
 
 use crate::Authorizer;
 use crate::Principal;
@@ -7,15 +8,15 @@ use gantry_images::Image;
 use gantry_model::reference::Reference;
 use gantry_rbac::{Kind, Labels, Operation, Verb};
 
-/// Clients show this many digits of an id.
+/// The length of the short image IDs that clients display.
 const SHORT_ID_LEN: usize = 12;
 
-/// The labels of the image that a name leads to.
+/// Returns the labels of a local image, or `None` if it does not exist.
 pub fn labels(authorizer: &Authorizer, name: &str) -> Option<Labels> {
     authorizer.node.images.get(name).ok().map(|image| crate::lookup::image_labels(&image.config))
 }
 
-/// Whether an actor may do something with an image, by any of its names.
+/// Returns whether the principal has `verb` on an image under its ID or any of its names.
 pub fn may(principal: &Principal, verb: Verb, id: &str, names: &[String], labels: &Labels) -> bool {
     names
         .iter()
@@ -24,14 +25,18 @@ pub fn may(principal: &Principal, verb: Verb, id: &str, names: &[String], labels
         .any(|name| principal.may(&Operation::new(verb, Kind::Image, name, labels)))
 }
 
-/// Whether an actor may remove an image with all of its names.
+/// Returns whether the principal may remove an image and all of its tags.
 pub fn may_remove(principal: &Principal, image: &Image, labels: &Labels) -> bool {
     let may = |name: &String| principal.may(&Operation::new(Verb::Delete, Kind::Image, name, labels));
     if image.repo_tags.is_empty() { may(&image.id.to_string()) } else { image.repo_tags.iter().all(may) }
 }
 
-/// Demands a verb for an image. One that is not here counts as one without labels. Returns a reference that can't come to
-/// mean another image by the beginning of its id.
+/// Requires `verb` on an image, treating a missing image as unlabeled. Returns a reference that cannot later
+/// match another image by ID prefix.
+///
+/// # Errors
+///
+/// Returns 403 if the principal lacks the permission.
 pub fn require(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -44,7 +49,7 @@ pub fn require(
     let name = Reference::parse(reference)
         .map_or_else(|_| reference.to_owned(), |name| name.with_default_tag().familiar());
     let Ok(image) = authorizer.node.images.get(reference) else {
-        // The handler says that it is missing.
+        // The handler reports the missing image.
         principal.require_some(verb, Kind::Image)?;
         return if verb == Verb::Use {
             principal.require(&Operation::named(verb, Kind::Image, &name))
@@ -67,8 +72,12 @@ pub fn require(
     Ok(id)
 }
 
-/// Admits a new image of the actor's own making, and adds the labels that make it the actor's. `name` may lead to an image
-/// already, which it is taken from.
+/// Admits an image that the principal creates, and adds its ownership labels.
+///
+/// # Errors
+///
+/// Returns 403 if the principal may not create the image or update the image that currently has `name`, or if
+/// `name` looks like an image ID.
 pub fn create(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -80,7 +89,12 @@ pub fn create(
     take_name(authorizer, principal, Verb::Update, &name)
 }
 
-/// Admits one more name for an image. Returns the image as [`require`] does.
+/// Admits a new tag for an image. Returns the source reference as [`require`] does.
+///
+/// # Errors
+///
+/// Returns 403 if the principal may not use the source, create the tag, or take it from another image.
+/// Returns 404 if a restricted principal's source does not exist.
 pub fn tag(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -103,7 +117,12 @@ pub fn tag(
     take_name(authorizer, principal, Verb::Update, &name).map(|()| image.id.to_string())
 }
 
-/// Admits `docker save`, for which a repository stands for all of its tags. Returns the images as [`require`] does.
+/// Admits `docker save`, expanding each repository to all of its tags. Returns the references as [`require`]
+/// does.
+///
+/// # Errors
+///
+/// Returns 403 if the principal may not use one of the images.
 pub fn save(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -123,7 +142,12 @@ pub fn save(
     each.map(|name| require(authorizer, principal, Verb::Use, &name)).collect()
 }
 
-/// Admits a pull. The registry decides what the name means, so no label is needed.
+/// Admits a pull. No ownership label is required, because the registry determines the image's contents.
+///
+/// # Errors
+///
+/// Returns 403 if the principal may not create the image or read a local image that it would replace, or if
+/// the name looks like an image ID.
 pub fn pull(authorizer: &Authorizer, principal: &Principal, reference: &Reference) -> Result<(), ApiError> {
     let name = reference.familiar();
     principal.audit_event.is_about(Verb::Create.as_str(), Kind::Image.as_str(), &name);
@@ -143,7 +167,7 @@ fn take_name(authorizer: &Authorizer, principal: &Principal, verb: Verb, name: &
         && !principal.is_unlimited()
     {
         return Err(ApiError::denied(format!(
-            "the name {digits} looks like the id of an image, and would be found before it"
+            "the name {digits} looks like an image ID and would shadow that image"
         )));
     }
     let holder = (!principal.is_unlimited() && !name.is_empty()).then(|| labels(authorizer, name)).flatten();

@@ -1,4 +1,4 @@
-//! The admission of networks.
+//! Network admission.
 
 use super::host::HostAdmission;
 use crate::Authorizer;
@@ -9,7 +9,7 @@ use gantry_model::network::NetworkSpec;
 use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
 
-/// The options that concern a network alone.
+/// Driver options that have no effect outside the network itself.
 const OPTIONS: [&str; 6] = [
     "com.docker.network.bridge.enable_icc",
     "com.docker.network.bridge.enable_ip_masquerade",
@@ -19,17 +19,22 @@ const OPTIONS: [&str; 6] = [
     "com.docker.network.enable_ipv6",
 ];
 
-/// Whether every node has a network of this name. It belongs to no team.
+/// Returns whether `name` is a predefined network, which exists on every node and belongs to no team.
 pub fn is_predefined(name: &str) -> bool {
     matches!(name, "bridge" | "host" | "none")
 }
 
-/// Whether a network is in an actor's lists.
+/// Returns whether a network is visible to the principal.
 pub fn is_seen(principal: &Principal, spec: &NetworkSpec) -> bool {
     is_predefined(&spec.name) || principal.sees(Kind::Network, &spec.name, &spec.labels)
 }
 
-/// Admits a new network.
+/// Admits a new network and adds its ownership labels.
+///
+/// # Errors
+///
+/// Returns 403 if the principal may not create the network, or lacks the host network permission for its
+/// driver, options, subnet or ingress flag.
 pub fn create(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -49,17 +54,22 @@ pub fn create(
                 || spec.config_from.as_ref().is_some_and(|from| !from.network.is_empty()),
         ),
         ("ingress", spec.ingress),
-        // A subnet becomes a route of the host, so it could take the traffic to other machines.
+        // A subnet adds a host route, which could capture traffic meant for other machines.
         ("subnet", spec.ipam.config.iter().any(|config| !config.subnet.is_empty())),
     ];
     reaching.iter().filter(|(_, is)| *is).try_for_each(|(name, _)| host.part(Kind::HostNetwork, name))
 }
 
-/// Demands a network for a container. Returns a reference that can't come to mean another one by the beginning of its id.
+/// Requires permission to connect a container to a network. Returns a reference that cannot later match
+/// another network by ID prefix.
+///
+/// # Errors
+///
+/// Fails if the network cannot be resolved or the principal may not use it.
 pub async fn join(host: HostAdmission<'_>, reference: &str) -> Result<String, ApiError> {
     let name = if reference == "default" { "bridge" } else { reference };
     let network = match crate::lookup::network(host.authorizer, name, None).await {
-        // A worker learns of a network of the cluster when a container joins it.
+        // A worker learns about a cluster network only when a container joins it.
         Err(error)
             if error.status == StatusCode::NOT_FOUND
                 && host.principal.may(&Operation::on_all(Verb::Use, Kind::Network)) =>

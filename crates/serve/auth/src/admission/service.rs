@@ -1,4 +1,5 @@
-//! The admission of services and jobs. Their tasks run later and elsewhere, without a client. So all is demanded now.
+//! Service and job admission. Tasks run later on other nodes without a client, so all permissions are checked
+//! up front.
 
 use super::host::HostAdmission;
 use super::{application, container, http_ingress, image, volume};
@@ -25,7 +26,12 @@ fn refused(error: ValidationError) -> ApiError {
     gantry_cluster::Error::from(error).into()
 }
 
-/// Admits a new service, or the new specification of one.
+/// Admits a new service or an updated spec.
+///
+/// # Errors
+///
+/// Returns 403 if the principal may not write the service or use something that it references. Also fails if
+/// the spec is invalid, a referenced object is missing, or the cluster state is unavailable.
 pub async fn write(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -38,7 +44,11 @@ pub async fn write(
     contents(authorizer, principal, &*authorizer.node.cluster.state().await?, spec, old)
 }
 
-/// The same in a state that is not the cluster's present one.
+/// Like [`write()`], but checks against `state` instead of the current cluster state.
+///
+/// # Errors
+///
+/// Fails if a permission is missing, the spec is invalid, or a referenced object is not in `state`.
 pub fn write_in(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -52,14 +62,14 @@ pub fn write_in(
     }
 }
 
-/// What is left to admit of a service.
+/// The admission checks that remain after the service itself is authorized.
 #[derive(PartialEq, Eq)]
 enum RemainingChecks {
     Nothing,
     Contents,
 }
 
-/// Demands the right for the service itself.
+/// Requires permission to create, update or operate the service itself.
 fn own(
     principal: &Principal,
     spec: &mut ServiceSpec,
@@ -82,7 +92,7 @@ fn own(
     Ok(if principal.is_unlimited() { RemainingChecks::Nothing } else { RemainingChecks::Contents })
 }
 
-/// Demands all that a specification asks for.
+/// Requires permission for everything that the spec references.
 fn contents(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -107,7 +117,7 @@ fn contents(
     template(authorizer, principal, state, spec)
 }
 
-/// Demands what the labels of a service, or those of its containers, tell the managers to do.
+/// Checks the service and container labels that trigger manager behavior.
 fn admit_directives(
     host: HostAdmission<'_>,
     state: &State,
@@ -136,7 +146,7 @@ fn admit_directives(
             principal.require(&Resource::service(other).operation(Verb::Read))
         })?;
     }
-    // The leader calls these from its host.
+    // The leader requests these URLs from its host network.
     let new = addresses(spec);
     if new.iter().any(|address| old.is_none_or(|old| !addresses(old).contains(address))) {
         host.part(Kind::HostNetwork, "download")?;
@@ -144,7 +154,7 @@ fn admit_directives(
     Ok(())
 }
 
-/// The address of a job's web hook, and that of the figure by which a service is scaled.
+/// Returns the job webhook URL and the autoscaler metric URL, if set.
 fn addresses(spec: &ServiceSpec) -> Vec<String> {
     let webhook = JobSpec::from_service(spec)
         .ok()
@@ -157,7 +167,12 @@ fn addresses(spec: &ServiceSpec) -> Vec<String> {
         .collect()
 }
 
-/// Admits the return to the previous specification. It is taken as it is.
+/// Admits a rollback to the previous spec, which is restored unmodified.
+///
+/// # Errors
+///
+/// Fails if the principal may not update the service, the previous spec does not pass admission, or its
+/// volumes lack the principal's ownership labels.
 pub async fn roll_back(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -175,7 +190,7 @@ pub async fn roll_back(
         &previous.name,
         &previous.labels,
     ))?;
-    // What it was allowed then may be more than this actor may have.
+    // The previous spec may have been admitted with more permissions than this principal has.
     let mut admitted = previous.clone();
     write(authorizer, principal, &mut admitted, Some(service)).await?;
     let mounts = |spec: &ServiceSpec| {
@@ -185,13 +200,14 @@ pub async fn roll_back(
         return Ok(());
     }
     Err(ApiError::denied(format!(
-        "the previous specification of {} has volumes without the labels of {}: update the service in place of a rollback",
+        "the previous spec of {} has volumes without the labels of {}: update the service instead of \
+         rolling it back",
         resource.name,
         principal.name()
     )))
 }
 
-/// Whether an update only scales, stops or starts a service, or replaces its tasks by equal ones.
+/// Returns whether an update only scales, stops, starts or force-restarts a service.
 pub fn is_only_operated(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let (mut old, mut new) = (old.clone(), new.clone());
     for spec in [&mut old, &mut new] {
@@ -205,7 +221,8 @@ pub fn is_only_operated(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     new == old
 }
 
-/// The rights for a task's container go by the container's labels. So it gets those of its service that decide anything.
+/// Copies the service labels that grants select to the container spec, because access to a task's container
+/// depends on the container's own labels.
 fn propagate_labels(principal: &Principal, spec: &mut ServiceSpec, before: Option<&Labels>) {
     let Some(container) = &mut spec.task_template.container_spec else { return };
     let own = principal.permissions.deciding_keys();
@@ -221,7 +238,12 @@ fn propagate_labels(principal: &Principal, spec: &mut ServiceSpec, before: Optio
     }
 }
 
-/// Demands what the tasks of a service get.
+/// Admits a service's task template: its host access, networks, images, volumes, secrets and configs.
+///
+/// # Errors
+///
+/// Fails if the principal may not use one of them, a referenced object is missing, or the template is invalid
+/// or has a reserved label.
 pub fn template(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -259,7 +281,7 @@ pub fn template(
     }
     data(principal, state, container)?;
     for name in container.host.iter().flat_map(|options| options.companions()) {
-        // Whoever may change the other service could run the same program there.
+        // A user who may update the other service could already run the same code in it.
         let other = state
             .service_named(name)
             .ok_or_else(|| ApiError::not_found(format!("service {name} not found")))?;
@@ -269,7 +291,8 @@ pub fn template(
     Ok(())
 }
 
-/// Lets the task's node refuse images and containers of others. Only that node knows what their names mean.
+/// Adds labels that make the task's node reject other teams' images and containers. Only that node can
+/// resolve their names.
 fn add_label_guards(principal: &Principal, container: &mut ContainerSpec) -> Result<(), ApiError> {
     let keys: Vec<&str> = principal
         .permissions
@@ -277,13 +300,13 @@ fn add_label_guards(principal: &Principal, container: &mut ContainerSpec) -> Res
         .into_iter()
         .filter(|key| container.labels.contains_key(*key))
         .collect();
-    // No grant has this value, so only one without labels allows these.
+    // No grant selects this value, so only a grant without label selectors matches.
     let foreign: Labels = keys.iter().map(|key| ((*key).to_owned(), "\0".to_owned())).collect();
     let mounted = container.mounts.iter().filter(|mount| mount.r#type == "image").map(|mount| &mount.source);
     let is_free = |name: &String| principal.may(&Operation::new(Verb::Use, Kind::Image, name, &foreign));
     let has_any_image =
         mounted.chain([&container.image, &container.image_id]).filter(|name| !name.is_empty()).all(is_free);
-    // A link shows the environment of a container.
+    // A link exposes the linked container's environment.
     for link in container.host.iter().flat_map(|options| &options.links) {
         let name = link.split(':').next().and_then(|name| name.rsplit('/').next()).unwrap_or_default();
         principal.require(&Operation::new(Verb::Read, Kind::Container, name, &container.labels))?;
@@ -293,7 +316,7 @@ fn add_label_guards(principal: &Principal, container: &mut ContainerSpec) -> Res
     Ok(())
 }
 
-/// Demands what the containers of a service would have of their hosts.
+/// Requires permission for the host access that a service's containers would have.
 fn parts_of_host(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -326,11 +349,11 @@ fn parts_of_host(
     if networks.any(|network| network.target == "host") {
         host.part(Kind::HostNetwork, "host")?;
     }
-    // Nobody knows here what a name means on the task's node. It may be a privileged container.
+    // A container name can only be resolved on the task's node, where it might be a privileged container.
     if names_containers(&spec) { principal.require_all() } else { Ok(()) }
 }
 
-/// Whether an outline names a container that is not of a service.
+/// Returns whether the spec references a container directly rather than through a service.
 fn names_containers(spec: &Spec) -> bool {
     let joined = [
         if let NetworkMode::Container(other) = &spec.network { Some(other) } else { None },
@@ -349,7 +372,7 @@ fn join(
     match config.target.as_str() {
         "bridge" | "none" => Ok(()),
         "host" => host.part(Kind::HostNetwork, "host"),
-        // On another node, that name may be anybody's network, or the id of the host's.
+        // On another node, this name could match any team's network or the host network's ID.
         own if own.starts_with(NetworkAttachmentConfig::NODE_LOCAL_PREFIX) => {
             host.part(Kind::HostNetwork, "host")
         }
@@ -362,7 +385,7 @@ fn join(
     }
 }
 
-/// Demands the secrets and configs, and writes their ids in.
+/// Requires permission to use the referenced secrets and configs, and pins them by ID.
 fn data(principal: &Principal, state: &State, container: &mut ContainerSpec) -> Result<(), ApiError> {
     for reference in &mut container.secrets {
         let secret = find::referenced_secret(state, reference).map_err(refused)?;

@@ -1,5 +1,5 @@
-//! The admission of volumes. They are on single nodes and come into being when they are named, so the last word is the
-//! engine's: [`LABEL_SAME`] tells it which labels a volume must have.
+//! Volume admission. Volumes are node-local and created on first use, so the engine makes the final check:
+//! [`LABEL_SAME`] lists the labels that an existing volume must match.
 
 use super::container::check_labels;
 use super::host::HostAdmission;
@@ -9,7 +9,12 @@ use gantry_engine::{LABEL_SAME, VolumeRequest};
 use gantry_http_server::ApiError;
 use gantry_rbac::{Kind, Labels, Operation, Verb};
 
-/// Admits `volume create`, which also answers with a volume that exists.
+/// Admits `volume create`, which may also return an existing volume.
+///
+/// # Errors
+///
+/// Returns 403 if the principal's grants do not cover the new or existing volume, its driver or its options,
+/// or if a label is reserved.
 pub fn create(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -33,7 +38,11 @@ pub fn create(
     Ok(())
 }
 
-/// Admits the mount of a volume. `labels` are those with which it is made if it does not exist.
+/// Admits a volume mount. `labels` are applied if the volume has to be created.
+///
+/// # Errors
+///
+/// Returns 403 if the principal may not use the volume or a label is reserved.
 pub fn mount(
     authorizer: &Authorizer,
     principal: &Principal,
@@ -49,7 +58,7 @@ pub fn mount(
         labels.extend(known.labels.into_iter().filter(|(key, _)| keys.contains(key.as_str())));
     }
     match principal.claim(Verb::Use, Kind::Volume, name, labels) {
-        // A volume without a name is the container's own.
+        // An anonymous volume belongs to its container.
         Err(_) if name.is_empty() => {}
         claimed => claimed?,
     }
@@ -57,7 +66,7 @@ pub fn mount(
     Ok(())
 }
 
-/// Lets the engine refuse an existing volume that lacks the labels on which the right depends.
+/// Adds a label that makes the engine reject an existing volume without the labels that the grant selects.
 fn add_label_guard(principal: &Principal, verb: Verb, name: &str, labels: &mut Labels) {
     let keys: Vec<&str> =
         principal.permissions.deciding_keys().into_iter().filter(|key| labels.contains_key(*key)).collect();
@@ -66,7 +75,12 @@ fn add_label_guard(principal: &Principal, verb: Verb, name: &str, labels: &mut L
     }
 }
 
-/// Demands a plug-in, or what the options of the local driver would mount.
+/// Checks a volume driver and its options.
+///
+/// # Errors
+///
+/// Returns 403 if the principal may not use the plugin, or may not mount the host path that the local
+/// driver's options refer to.
 pub fn driver(host: HostAdmission<'_>, driver: &str, options: &Labels) -> Result<(), ApiError> {
     if !matches!(driver, "" | "local") {
         return host.part(Kind::Plugin, driver);
@@ -84,7 +98,7 @@ pub fn driver(host: HostAdmission<'_>, driver: &str, options: &Labels) -> Result
         ("" | "none", path) if matches!(option("o"), "bind" | "rbind") && path.starts_with('/') => {
             host.part(Kind::HostMount, path)
         }
-        // The options of other file systems can name further paths.
+        // Options of other filesystem types can reference additional host paths.
         _ => host.part(Kind::HostMount, ""),
     }
 }

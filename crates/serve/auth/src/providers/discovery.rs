@@ -1,4 +1,4 @@
-//! Discovery: what a provider says about itself (OpenID Connect Discovery 1.0).
+//! Provider metadata discovery (OpenID Connect Discovery 1.0).
 
 use super::http_client::{HttpClient, is_safe};
 use super::id_token::Keys;
@@ -8,10 +8,11 @@ use gantry_rbac::record::Provider;
 use http::StatusCode;
 use serde::Deserialize;
 
-/// The scopes for names and groups. Providers refuse one that they don't know, and only the first two are standard.
+/// The scopes that provide names and groups. Only the first two are standard, and providers reject unknown
+/// scopes.
 const SCOPES: [&str; 3] = ["profile", "email", "groups"];
 
-/// The members that matter here.
+/// The subset of the provider metadata that Gantry uses.
 #[derive(Debug, Deserialize)]
 pub struct Metadata {
     pub issuer: String,
@@ -26,7 +27,7 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    /// Fetches and checks it.
+    /// Fetches and validates the provider's metadata.
     pub async fn fetch(web: &HttpClient) -> Result<Self, ApiError> {
         let Provider { name, issuer, .. } = &web.provider;
         let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
@@ -39,45 +40,50 @@ impl Metadata {
                 found.issuer.escape_debug().to_string()
             )));
         }
-        // A provider elsewhere must not send a manager to its own ports.
+        // A remote provider must not be able to direct requests to the manager's loopback ports.
         let is_fit =
             |url: &&String| is_safe(url) && (url.starts_with("https://") || issuer.starts_with("http://"));
         let endpoints = [&found.authorization_endpoint, &found.token_endpoint, &found.jwks_uri];
         let unfit = endpoints.into_iter().chain(&found.userinfo_endpoint).find(|url| !is_fit(url));
         match unfit {
             Some(url) => Err(wrong(format!(
-                "names the address {:.200}, which is not https",
+                "advertises the endpoint {:.200}, which is not https",
                 url.escape_debug().to_string()
             ))),
             None => Ok(found),
         }
     }
 
-    /// Whether the client's secret goes into a header. Otherwise it goes into the form.
+    /// Returns whether to send the client secret with HTTP Basic authentication instead of in the form body.
     pub fn takes_basic(&self) -> bool {
         let methods = self.token_endpoint_auth_methods_supported.as_ref();
         methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"))
     }
 }
 
-/// Checks that a provider is there and has keys, and fills in what its record leaves open.
+/// Validates a provider against its discovery endpoint, and fills in the default scopes and claim names.
+///
+/// # Errors
+///
+/// Returns 400 if the record is invalid or the provider publishes no keys, and 502 if the provider is
+/// unreachable or its metadata is invalid.
 pub async fn settle(authorizer: &Authorizer, provider: &mut Provider) -> Result<(), ApiError> {
     let invalid = |reason: &str| ApiError::bad_request(format!("provider {}: {reason}", provider.name));
     gantry_rbac::edit::check(&provider.clone().into())
         .map_err(|error| ApiError::bad_request(error.to_string()))?;
     if !is_safe(&provider.issuer) || provider.issuer.contains('?') {
         return Err(invalid(
-            "its issuer must be an address with https and without a query. Only loopback may have http",
+            "the issuer must be an https URL without a query; http is allowed only for loopback addresses",
         ));
     }
     if provider.client_id.is_empty() {
-        return Err(invalid("it needs the id that Gantry has there: use --client-id"));
+        return Err(invalid("a client ID is required: use --client-id"));
     }
     let web = HttpClient::new(&authorizer.node.registries.http, provider.clone());
     let metadata = Metadata::fetch(&web).await?;
     let keys: Keys = web.ask("fetch the keys", &metadata.jwks_uri, None, String::new()).await?;
     if keys.keys.is_empty() {
-        return Err(invalid("it has no public keys, so nobody can check its ID tokens"));
+        return Err(invalid("it publishes no public keys, so its ID tokens cannot be verified"));
     }
     if provider.scopes.is_empty() {
         let is_known = |scope: &&str| match &metadata.scopes_supported {

@@ -1,4 +1,5 @@
-//! Requests to a provider: over https, with limits on time, size and number. Redirects are not followed.
+//! The HTTPS client for OIDC providers, with limits on duration, response size and concurrency. Redirects are
+//! not followed.
 
 use bytes::Bytes;
 use gantry_http_client::{Config, InsecureHosts};
@@ -15,16 +16,16 @@ use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// How long one request may take, with the wait for its turn.
+/// The request timeout, including time spent waiting for a concurrency permit.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest answer, in bytes.
+/// The maximum response size in bytes.
 const MAX_RESPONSE_SIZE: usize = 1 << 20;
-/// So many requests to one provider are under way at a time. Strangers can cause them.
+/// The maximum number of concurrent requests per provider. Unauthenticated clients can trigger them.
 const CONCURRENCY: usize = 8;
 /// All but the unreserved characters of RFC 3986.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// Why a provider gave no answer.
+/// A failure to get a response from a provider.
 #[derive(Debug, thiserror::Error)]
 enum SendError {
     #[error(transparent)]
@@ -32,20 +33,21 @@ enum SendError {
     #[error("{}", chain(.0))]
     Http(gantry_http_client::Error),
     /// [`Limited`] boxes its errors.
-    #[error("read its answer: {0}")]
+    #[error("failed to read the response: {0}")]
     Body(Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// The way to one provider.
+/// An HTTP client for one provider.
 pub struct HttpClient {
     pub provider: Provider,
-    /// The node's proxies and authorities.
+    /// The node's proxy and CA settings.
     config: Config,
     turns: Semaphore,
 }
 
 impl HttpClient {
-    /// `config` is the node's. Its insecure registries do not apply to providers.
+    /// Creates a client from the node's HTTP settings. The insecure registry list does not apply to
+    /// providers.
     pub fn new(config: &Config, provider: Provider) -> Self {
         let extra_roots =
             CertificateDer::pem_slice_iter(provider.ca_certificate.as_bytes()).flatten().collect();
@@ -53,7 +55,8 @@ impl HttpClient {
         Self { provider, config, turns: Semaphore::new(CONCURRENCY) }
     }
 
-    /// Gets a JSON document, or posts a form for one. `act` is for errors.
+    /// Requests a JSON document, with `POST` if `form` is not empty and `GET` otherwise. `operation` is used
+    /// in error messages.
     pub async fn ask<T: DeserializeOwned>(
         &self,
         operation: &str,
@@ -61,23 +64,24 @@ impl HttpClient {
         authorization: Option<String>,
         form: String,
     ) -> Result<T, ApiError> {
-        let told = |reason: &str| format!("{operation} at the provider {}: {reason}", self.provider.name);
+        let told =
+            |reason: &str| format!("failed to {operation} at the provider {}: {reason}", self.provider.name);
         let failed = |reason: &str| ApiError::new(StatusCode::BAD_GATEWAY, told(reason));
         let is_post = !form.is_empty();
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.send(url, authorization, form)).await;
-        let answer =
-            answer.map_err(|_| failed(&format!("no answer within {} seconds", REQUEST_TIMEOUT.as_secs())))?;
+        let answer = answer
+            .map_err(|_| failed(&format!("no response within {} seconds", REQUEST_TIMEOUT.as_secs())))?;
         let (status, body) = answer.map_err(|error| failed(&error.to_string()))?;
         if status == StatusCode::OK {
-            // The text of the error might repeat a token.
+            // Drop the parse error, which might quote a token.
             return serde_json::from_slice(&body)
-                .map_err(|_| failed("its answer is not the expected JSON document"));
+                .map_err(|_| failed("the response is not the expected JSON document"));
         }
         // RFC 6749, 5.2.
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         let code = body["error"].as_str().unwrap_or_default().chars();
         let code: String = code.filter(char::is_ascii_graphic).take(64).collect();
-        let reason = format!("it answers {status} {code}");
+        let reason = format!("it returned {status} {code}");
         Err(if is_post && status.is_client_error() {
             ApiError::unauthorized(told(reason.trim_end()))
         } else {
@@ -109,7 +113,7 @@ impl HttpClient {
     }
 }
 
-/// Whether secrets may go to an address: it has https, or does not leave the machine.
+/// Returns whether secrets may be sent to a URL, which must use HTTPS or a loopback host.
 pub fn is_safe(address: &str) -> bool {
     let Ok(uri) = address.parse::<Uri>() else { return false };
     let host = uri.authority().map(|host| host.as_str()).filter(|host| !host.contains('@'));
@@ -122,12 +126,12 @@ pub fn is_safe(address: &str) -> bool {
     }
 }
 
-/// A value in a query or a form.
+/// Percent-encodes a query or form value.
 pub fn encode(value: &str) -> String {
     utf8_percent_encode(value, RESERVED).to_string()
 }
 
-/// A query or a form.
+/// Encodes fields as a query string or form body.
 pub fn form(fields: &[(&str, &str)]) -> String {
     fields.iter().map(|(name, value)| format!("{name}={}", encode(value))).collect::<Vec<_>>().join("&")
 }

@@ -1,4 +1,4 @@
-//! The ID token: a JWT in which a provider says who has logged in. It is checked as Core 1.0, 3.1.3.7 says. Pure.
+//! ID token validation according to OpenID Connect Core 1.0, 3.1.3.7. Performs no I/O.
 
 use gantry_credentials::jwt::{self, Expected, JwtError, KeySet, LEEWAY_SECS};
 use serde::Deserialize;
@@ -6,18 +6,18 @@ use serde_json::Value;
 
 pub use jwt::Claims;
 
-/// A provider's public keys (RFC 7517). Those of unknown kinds verify nothing.
+/// A provider's public keys (RFC 7517). Keys of unknown types are ignored.
 #[derive(Deserialize)]
 pub struct Keys {
     pub keys: Vec<Value>,
 }
 
-/// What a token must say.
+/// The values that an ID token is validated against.
 pub struct ExpectedClaims<'a> {
     pub issuer: &'a str,
     pub client: &'a str,
     pub nonce: &'a str,
-    /// In seconds since 1970.
+    /// The current time in Unix seconds.
     pub now: i64,
 }
 
@@ -26,7 +26,7 @@ pub struct ExpectedClaims<'a> {
 pub enum IdTokenError {
     #[error(transparent)]
     Jwt(#[from] JwtError),
-    #[error("is of another log-in")]
+    #[error("belongs to another login")]
     Nonce,
     #[error("has no subject")]
     Subject,

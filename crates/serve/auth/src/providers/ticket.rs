@@ -1,4 +1,4 @@
-//! The ticket: a signed text with all that a manager needs to end a log-in.
+//! Login tickets: signed strings that hold everything a manager needs to finish a login.
 
 use crate::Authorizer;
 use crate::credentials;
@@ -7,31 +7,32 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use gantry_http_server::ApiError;
 use ring::hmac;
 
-/// How long somebody may take at the provider, in seconds.
+/// How long a user has to log in at the provider, in seconds.
 const TTL_SECS: i64 = 10 * 60;
 
-/// What a ticket says, and the secrets that follow from it.
+/// A ticket's contents and the secrets derived from it.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Ticket {
     pub provider: String,
     pub redirect: String,
-    /// Its end, in seconds since 1970.
+    /// The expiry time in Unix seconds.
     pub until: i64,
     pub state: String,
     pub nonce: String,
-    /// Only managers know it. So only they can redeem the code, also that of a client without a secret.
+    /// The PKCE verifier. Only managers can derive it, so only they can redeem the code, even for a public
+    /// client.
     pub verifier: String,
 }
 
-/// The key of tickets.
+/// Returns the ticket signing key, which only managers have.
 pub fn key(authorizer: &Authorizer) -> Result<hmac::Key, ApiError> {
     credentials::managers_key(authorizer, "gantry provider").ok_or_else(|| {
-        ApiError::unavailable(format!("node {} is no manager: log in at one", authorizer.node.name))
+        ApiError::unavailable(format!("node {} is not a manager: log in on a manager", authorizer.node.name))
     })
 }
 
 impl Ticket {
-    /// A new one, with its text.
+    /// Issues a ticket, and returns it in encoded and parsed form.
     pub fn issue(
         key: &hmac::Key,
         provider: &str,
@@ -42,11 +43,12 @@ impl Ticket {
         let body =
             format!("{}.{random}.{}.{}", now + TTL_SECS, BASE64.encode(provider), BASE64.encode(redirect));
         let text = format!("{body}.{}", derive(key, "signature", &body));
-        let ticket = Self::read(key, &text, now).ok_or_else(|| ApiError::internal("read a new ticket"))?;
+        let ticket = Self::read(key, &text, now)
+            .ok_or_else(|| ApiError::internal("failed to verify a newly issued login ticket"))?;
         Ok((text, ticket))
     }
 
-    /// What a text says, if it is good now.
+    /// Parses a ticket. Returns `None` if it is malformed, forged or expired.
     pub fn read(key: &hmac::Key, text: &str, now: i64) -> Option<Self> {
         let (body, signature) = text.rsplit_once('.')?;
         hmac::verify(key, format!("signature {body}").as_bytes(), &BASE64.decode(signature).ok()?).ok()?;

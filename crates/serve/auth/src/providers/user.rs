@@ -1,4 +1,4 @@
-//! A person: somebody for whom a provider vouches, and the user that it is here. Pure.
+//! Maps OIDC identities to cluster users. Performs no I/O.
 
 use super::id_token::Claims;
 use gantry_rbac::Policy;
@@ -7,43 +7,50 @@ use gantry_rbac::record::{Group, Origin, Provider, RecordType, User};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// So many of a person's groups are kept, each of so many bytes. Every node holds them.
+/// The maximum number of groups per user, and the maximum bytes per group name. Groups are replicated to
+/// every node.
 const GROUP_LIMITS: (usize, usize) = (100, 256);
-/// So many users without any right one provider may bring. At some providers, everybody can make an account.
+/// The maximum number of users without any permissions per provider, since some providers allow anyone to
+/// sign up.
 const MAX_UNPRIVILEGED_USERS: usize = 1000;
 
-/// Why somebody for whom a provider vouches may not log in.
+/// The reason that a user who authenticated with a provider cannot log in.
 #[derive(Debug, thiserror::Error)]
 pub enum LoginError {
     #[error(
-        "the provider {provider} does not tell the claim {claim}. An administrator can choose another one: gantry provider update {provider} --name-claim email"
+        "the provider {provider} did not return the claim {claim}. An administrator can choose another \
+         one: gantry provider update {provider} --name-claim email"
     )]
     NoNameClaim { provider: String, claim: String },
-    #[error("the provider {provider} has not verified your e-mail address, so it can't be your name")]
+    #[error(
+        "the provider {provider} has not verified your email address, so it cannot be used as your user name"
+    )]
     UnverifiedEmail { provider: String },
     #[error("the user {0} is disabled")]
     Disabled(String),
     #[error(transparent)]
     Invalid(#[from] InvalidEdit),
     #[error(
-        "the name {0} belongs to another user of the cluster. An administrator can remove that one, or choose another --name-claim"
+        "the name {0} belongs to another user of the cluster. An administrator can remove that one, or \
+         choose another --name-claim"
     )]
     NameTaken(String),
     #[error(
-        "this provider has brought {} users without rights. An administrator can remove some",
+        "this provider has reached the limit of {} users without permissions. An administrator can remove \
+         some",
         MAX_UNPRIVILEGED_USERS
     )]
     TooManyUsers,
 }
 
-/// What a provider says about somebody.
+/// A user as described by a provider's claims.
 pub struct OidcUser {
-    /// The name for a new user, or why there is none.
+    /// The name for a new user, or the reason that the claims provide none.
     name: Result<String, LoginError>,
     origin: Origin,
 }
 
-/// A claim by its name, or by a path such as `realm_access.roles`.
+/// Looks up a claim by name, or by a dotted path such as `realm_access.roles`.
 pub fn claim<'c>(claims: &'c Claims, name: &str) -> Option<&'c Value> {
     let nested = || {
         let mut path = name.split('.');
@@ -54,7 +61,7 @@ pub fn claim<'c>(claims: &'c Claims, name: &str) -> Option<&'c Value> {
 }
 
 impl OidcUser {
-    /// Each claim is taken from the first of `sources` that has it.
+    /// Builds the user, taking each claim from the first of `sources` that has it.
     pub fn from_claims(provider: &Provider, sources: &[Claims]) -> Self {
         let first = |name: &str| sources.iter().find_map(|claims| claim(claims, name));
         let groups = match first(&provider.groups_claim) {
@@ -75,7 +82,7 @@ impl OidcUser {
                     && claims.get("email_verified").is_some_and(is_true)
             })
         };
-        // People type these two claims in themselves.
+        // Users can set these two claims themselves, so an email address in them must be verified.
         let is_address =
             |name: &str| name_claim == "email" || name_claim == "preferred_username" && name.contains('@');
         let name = match first(name_claim).and_then(Value::as_str) {
@@ -88,7 +95,8 @@ impl OidcUser {
         Self { name, origin }
     }
 
-    /// The name of its user, and the step that makes or updates that. The subject decides who it is: names change.
+    /// Returns the cluster user's name and the step that creates or updates the user. Users are matched by
+    /// subject, because names can change.
     pub fn admit(mut self, policy: &Policy) -> Result<(String, Step), LoginError> {
         self.keep_few_groups(policy);
         let Self { name, origin } = self;
@@ -110,7 +118,7 @@ impl OidcUser {
         }
     }
 
-    /// Those that give rights come first.
+    /// Truncates the group list to the limit, preferring groups that the policy references.
     fn keep_few_groups(&mut self, policy: &Policy) {
         let named: BTreeSet<&String> = policy.all::<Group>().flat_map(|(_, group)| &group.claims).collect();
         let mut all: Vec<String> = std::mem::take(&mut self.origin.claims).into_iter().collect();
