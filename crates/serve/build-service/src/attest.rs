@@ -1,15 +1,15 @@
-//! `--provenance` and `--sbom`: which statements about an image a client wants.
+//! Parses `--provenance` and `--sbom`.
 
 use gantry_builder::error::Cause;
 use gantry_builder::{Attestations, ProvenanceMode, Result};
 use gantry_buildkit::Options;
 
-/// What the clients of `POST /build` want: they can't say.
+/// Returns the settings for `POST /build`, which has no attestation parameters.
 pub(crate) fn defaults() -> Attestations {
     Attestations { is_default: true, ..Attestations::default() }
 }
 
-/// What a client wants to have stated.
+/// Parses the attestations requested in `options`.
 pub(crate) fn wanted(options: &Options) -> Result<Attestations> {
     if let Some(kind) =
         options.attestations.keys().find(|kind| !["provenance", "sbom"].contains(&kind.as_str()))
@@ -27,14 +27,14 @@ pub(crate) fn wanted(options: &Options) -> Result<Attestations> {
     let provenance = asked("provenance");
     if let Some((Some(mode), _)) = provenance.filter(|(mode, _)| !matches!(mode, None | Some("min" | "max")))
     {
-        return Err(Cause::Client(format!("unknown mode {mode:?} of provenance: expected min or max")).into());
+        return Err(Cause::Client(format!("unknown provenance mode {mode:?}: expected min or max")).into());
     }
     Ok(Attestations {
         provenance: provenance
             .map(|(mode, _)| if mode == Some("max") { ProvenanceMode::Max } else { ProvenanceMode::Min }),
         builder: provenance.and_then(|(_, builder)| builder).unwrap_or_default().to_owned(),
         packages: asked("sbom").is_some(),
-        // The client asks by itself if its user said nothing, and marks that so.
+        // Clients mark their implicit default request with `inline-only=true`.
         is_default: options
             .attestations
             .get("provenance")

@@ -1,4 +1,4 @@
-//! The backend of BuildKit's protocol: each call is passed to the builder.
+//! Implements the BuildKit protocol backend on top of the node's builder.
 
 use crate::BuildService;
 use crate::client::{Client, Logins};
@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::sync::{Arc, OnceLock};
 
-/// This node's builder, for one connection of a client.
+/// The BuildKit backend for one client connection.
 pub struct Backend {
     service: Arc<BuildService>,
     principal: Principal,
@@ -30,7 +30,7 @@ pub struct Backend {
     logins: OnceLock<Logins>,
 }
 
-/// Whether a build was admitted.
+/// The outcome of a build's admission check.
 type AdmissionResult = Result<Arc<AdmittedBuild>, Failure>;
 
 fn admitted(build: &Build) -> Option<&AdmissionResult> {
@@ -38,17 +38,17 @@ fn admitted(build: &Build) -> Option<&AdmissionResult> {
 }
 
 impl Backend {
-    /// `history` is that of the actor's tenant.
+    /// Creates a backend. `history` must belong to the principal's tenant.
     pub(crate) fn new(service: Arc<BuildService>, principal: Principal, history: History) -> Backend {
         Backend { service, principal, history, logins: OnceLock::new() }
     }
 
-    /// Takes the credentials that have come with the request. They count before those of a session.
+    /// Sets the registry credentials from the HTTP request. They take precedence over those of a session.
     pub fn log_in(&self, logins: Logins) {
         self.logins.get_or_init(|| logins);
     }
 
-    /// Admits a build when it first wants something done. Clients begin others only to ask what the builder can do.
+    /// Admits a build on its first solve or export, so that capability probes need no admission.
     fn pass(&self, build: &Build, options: &Options) -> AdmissionResult {
         build.backend_state().get_or_init(|| {
             let names = build.request().exporters.iter().flat_map(|exporter| match &exporter.target {
@@ -66,7 +66,7 @@ impl Backend {
         admitted(build).cloned().unwrap_or_else(|| Err(Failure::canceled()))
     }
 
-    /// Reads the Dockerfile, and begins its steps or answers the question about it.
+    /// Reads the Dockerfile, then starts the build or handles the subrequest.
     async fn answer(&self, build: &Build, request: Request<Output>) -> Result<SolveOutput<Output>, Failure> {
         let (node, pass) = (&self.service.node, self.pass(build, &request.options)?);
         let journal = progress_reporter(build);
@@ -111,13 +111,13 @@ impl Backend {
         Ok(SolveOutput::Images(images))
     }
 
-    /// The cache has the steps of all tenants.
+    /// Requires system-wide permission, because the cache holds the steps of all tenants.
     fn require_cache_access(&self, verb: Verb) -> Result<(), Failure> {
         let demand = |principal: &Principal| {
             principal.require(&Operation::on_all(verb, Kind::System))?;
             if verb == Verb::Delete && !principal.policy.entries().is_empty() {
                 principal.audit_event.is_about(verb.as_str(), Kind::System.as_str(), "");
-                // Somebody must be able to make room on a full disk.
+                // Ignore audit log failures: pruning must work on a full disk.
                 drop(principal.audit_event.begin());
                 principal.audit_event.end(http::StatusCode::OK);
             }
@@ -128,13 +128,13 @@ impl Backend {
     }
 }
 
-/// What a solve gives.
+/// The result of a solve.
 pub enum Output {
     /// An image for one platform.
     Image(RunningBuild, Arc<Client>),
     /// The files of a repository or an archive.
     Files(Arc<Context>),
-    /// A download, with the name that the client gave it.
+    /// A downloaded file and its client-assigned name.
     File(String, File),
 }
 
@@ -142,7 +142,9 @@ impl Output {
     fn image(&self) -> Result<(&RunningBuild, &Arc<Client>), Failure> {
         match self {
             Output::Image(running, client) => Ok((running, client)),
-            _ => Err(Failure::unsupported("files behind a URL are no image: a Dockerfile makes one of them")),
+            _ => Err(Failure::unsupported(
+                "a remote file source cannot be used as an image; build it with a Dockerfile first",
+            )),
         }
     }
 
@@ -168,7 +170,7 @@ impl Output {
 
 fn progress_reporter(build: &Build) -> ProgressWriter {
     let progress = build.progress().clone();
-    // Such clients talk to the builder on a connection that belongs to no request.
+    // The gRPC connection has no request span, so derive the trace context from the build ID.
     step_spans::progress_reporter(Some(SpanContext::about(build.id())), move |event| progress.send(event))
 }
 
@@ -185,7 +187,7 @@ impl gantry_buildkit::Backend for Backend {
     }
 
     async fn solve(&self, build: &Build, request: Request<Output>) -> Result<SolveOutput<Output>, Failure> {
-        // The server of a context or of a base image may never answer.
+        // Honor cancellation even if a context server or registry never responds.
         let answer = build.stopped().run_until_cancelled(self.answer(build, request)).await;
         answer.unwrap_or_else(|| Err(Failure::canceled()))
     }
@@ -210,7 +212,7 @@ impl gantry_buildkit::Backend for Backend {
 
     async fn export(&self, build: &Build, images: Vec<Arc<Image<Output>>>) -> Result<Exported, Failure> {
         let Some(first) = images.first() else { return Ok(Exported::default()) };
-        // The images may be those of another build of this tenant.
+        // The images may come from another build of the same tenant.
         let (client, mut built) = (first.output.image()?.1, Vec::new());
         let pass = self.pass(build, client.options())?;
         for image in &images {

@@ -1,10 +1,10 @@
-//! The build cache, as `docker buildx du`, `docker builder prune` and `docker system df` see it.
+//! Build cache queries for `docker buildx du`, `docker builder prune` and `docker system df`.
 
 use gantry_builder::{Builder, CacheRecord, CacheRecordKind, PruneRequest, StorageLimits};
 use gantry_buildkit::{Failure, Prune, Usage};
 use jiff::Timestamp;
 
-/// The word that clients know for a kind of part.
+/// Returns BuildKit's name for a cache record type.
 pub fn word(kind: CacheRecordKind) -> &'static str {
     match kind {
         CacheRecordKind::Step => "regular",
@@ -29,7 +29,9 @@ fn usage_of(part: CacheRecord) -> Usage {
     }
 }
 
-/// What a client asks for, in the words of containerd's filters: `type==regular,id!=abc`. Conditions in one text hold together.
+/// Cache record filters in containerd syntax, such as `type==regular,id!=abc`.
+///
+/// A record matches if it satisfies all comma-separated conditions of at least one filter.
 #[derive(Debug, Default)]
 pub struct Filter(Vec<Vec<Condition>>);
 
@@ -55,21 +57,25 @@ enum Field {
 /// A filter on a field that cache records do not have.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "filter of the build cache: {name:?} is not id, type, description, inuse, shared, private or mutable"
+    "invalid build cache filter {name:?}: expected id, type, description, inuse, shared, private or mutable"
 )]
 pub struct UnknownField {
     name: String,
 }
 
 impl Filter {
-    /// Reads filters.
+    /// Parses filter expressions. An empty list matches every record.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UnknownField`] if a condition names an unsupported field.
     pub fn parse(filters: &[String]) -> Result<Filter, UnknownField> {
         let all =
             |text: &String| text.split(',').filter(|text| !text.is_empty()).map(Condition::parse).collect();
         filters.iter().map(all).collect::<Result<_, _>>().map(Filter)
     }
 
-    /// Whether a part is meant.
+    /// Returns whether a record matches the filter.
     pub fn has(&self, part: &CacheRecord) -> bool {
         self.0.is_empty() || self.0.iter().any(|all| all.iter().all(|condition| condition.holds(part)))
     }
@@ -110,14 +116,14 @@ impl Condition {
     }
 }
 
-/// Parts of the cache that a client asks for.
+/// Lists the cache records that match `filters`.
 pub(crate) async fn usage(builder: &Builder, filters: &[String]) -> Result<Vec<Usage>, Failure> {
     let filter = Filter::parse(filters).map_err(|error| Failure::from_error(&error))?;
     let parts = builder.cache_records().await.map_err(|error| Failure::new(error.whole()))?;
     Ok(parts.into_iter().filter(|part| filter.has(part)).map(usage_of).collect())
 }
 
-/// Removes what a client asks for.
+/// Handles a BuildKit prune request and returns the removed records.
 pub(crate) async fn prune(builder: &Builder, prune: Prune) -> Result<Vec<Usage>, Failure> {
     let filter = Filter::parse(&prune.filters).map_err(|error| Failure::from_error(&error))?;
     let removal = PruneRequest {
@@ -134,7 +140,11 @@ pub(crate) async fn prune(builder: &Builder, prune: Prune) -> Result<Vec<Usage>,
     Ok(removed.map_err(|error| Failure::new(error.whole()))?.into_iter().map(usage_of).collect())
 }
 
-/// Removes the parts of the cache that a filter has.
+/// Prunes the cache records that match `filter` and returns them. Overrides `removal.ids`.
+///
+/// # Errors
+///
+/// Fails if free disk space cannot be determined, or if records cannot be listed or removed.
 pub async fn remove(
     builder: &Builder,
     removal: PruneRequest,
@@ -148,7 +158,7 @@ pub async fn remove(
         .map(|part| part.id)
         .collect();
     if meant.is_empty() {
-        // Without ids, the removal would mean all parts.
+        // An empty ID list would select every record.
         return Ok(Vec::new());
     }
     builder.prune(PruneRequest { ids: meant, ..removal }).await

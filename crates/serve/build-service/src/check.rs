@@ -1,5 +1,6 @@
-//! Answers questions about a Dockerfile: `docker build --check` and `--call`. The documents are those of BuildKit's
-//! Dockerfile front end (`frontend/subrequests`), and clients print from their JSON.
+//! Handles `docker build --check` and `--call`.
+//!
+//! Responses use the JSON formats of BuildKit's `frontend/subrequests`, which clients render themselves.
 
 use crate::dockerfile::DockerfileSource;
 use base64::Engine as _;
@@ -12,7 +13,7 @@ use gantry_model::build::Report;
 use serde_json::{Value, json};
 use std::fmt::Write;
 
-/// The answer to a question. `examined` reads base images, so it is awaited only if the answer depends on them.
+/// Handles a subrequest. `examined` resolves base images, so it is awaited only when needed.
 pub(crate) async fn answer(
     question: Subrequest,
     recipe: &DockerfileSource,
@@ -71,7 +72,7 @@ fn targets(recipe: &DockerfileSource) -> (Value, String, u8) {
     (json!({ "targets": targets, "sources": [STANDARD.encode(&recipe.text)] }), text, 0)
 }
 
-/// The arguments, secrets and caches that the target takes, with those of the stages that it needs.
+/// Lists the arguments, secrets, SSH agents and cache mounts of the target and its dependencies.
 fn outline(recipe: &DockerfileSource, examined: &Analysis) -> (Value, String, u8) {
     let stage = &recipe.file.stages[examined.target.index()];
     let (mut arguments, mut secrets, mut agents, mut caches) =

@@ -1,5 +1,6 @@
-//! The classic `POST /build`: an archive with the context comes in, lines of text go out. docker-py, Testcontainers, Jenkins and
-//! old clients use it.
+//! The classic `POST /build` endpoint, which takes a context archive and streams text output.
+//!
+//! Used by docker-py, Testcontainers, Jenkins and older Docker clients.
 
 mod lines;
 mod params;
@@ -30,7 +31,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::io::AsyncRead;
 
-/// What such a client has sent: everything at once.
+/// The inputs of a classic build, all received up front.
 struct ClassicClient {
     context: Arc<Context>,
     logins: BTreeMap<String, RegistryAuth>,
@@ -51,7 +52,7 @@ impl Inputs for ClassicClient {
         Box::pin(async move {
             match name {
                 None => Ok(Arc::clone(&self.context)),
-                Some(name) => Err(Cause::Client(format!("there is no build context {name:?}")).into()),
+                Some(name) => Err(Cause::Client(format!("build context {name:?} not found")).into()),
             }
         })
     }
@@ -69,15 +70,20 @@ impl Inputs for ClassicClient {
     }
 }
 
-/// Where the context of a classic client comes from.
+/// The location of a classic build's context.
 pub enum ContextSource<R> {
-    /// An archive in the request.
+    /// An archive in the request body.
     Archive(R),
     /// A URL: an archive, a Dockerfile or a git repository.
     Remote(String),
 }
 
-/// Builds the image that was ordered. Reports come while steps run; the last ones name the image.
+/// Runs a classic build, streaming its progress and finally the image ID and tags to `reports`.
+///
+/// # Errors
+///
+/// Fails if the options, context or Dockerfile are invalid, access is denied, a step fails, or the image
+/// cannot be stored. A nonzero exit code from `RUN` is sent to `reports` instead.
 pub async fn build(
     service: &Arc<BuildService>,
     principal: &Principal,
@@ -92,7 +98,7 @@ pub async fn build(
     outcome.map(drop)
 }
 
-/// What the last reports say.
+/// The build result that was reported in the progress stream.
 enum Outcome {
     Image,
     Failure,
@@ -148,30 +154,31 @@ async fn run(
     Ok(Outcome::Image)
 }
 
-/// Unpacks a context that comes in a request. Blocks.
+/// Unpacks a context from a request body. Performs blocking I/O.
 pub(crate) fn unpack(builder: &Builder, mut archive: impl Read) -> Result<Arc<Context>> {
     let context = builder.contexts().unpack(&mut archive);
-    // What follows the archive's end must be read, too: only then does the server notice that the client goes.
+    // Drain trailing data: the server detects a client disconnect only after the body has been read.
     let _ = std::io::copy(&mut archive, &mut std::io::sink());
     context
 }
 
-/// An error with this status, unless it is a refusal.
+/// Converts a build error to an API error with `status`, or with 403 for a policy denial.
 fn answer(error: &gantry_builder::Error, status: StatusCode) -> ApiError {
     let is_refusal = matches!(error.cause(), Cause::Refused(_));
     ApiError::new(if is_refusal { StatusCode::FORBIDDEN } else { status }, error.whole())
 }
 
-/// A context without the Dockerfile and `.dockerignore`, if that says so. Such clients leave everything else out themselves.
+/// Hides the Dockerfile and `.dockerignore` if they are ignored. Classic clients filter all other files
+/// themselves.
 fn without_own_files(context: &Context, recipe: &DockerfileSource) -> Context {
     let own = [recipe.name.as_str(), DOCKERIGNORE].into_iter().filter(|name| recipe.ignored.matches(name));
     context.without(Patterns::new(own).unwrap_or_default())
 }
 
-/// An error as the clients of this endpoint know it.
+/// Reports a build error in the form that classic clients expect.
 fn failed(error: &gantry_builder::Error, reports: &ProgressSender) -> Result<(), ApiError> {
     match error.cause() {
-        // Clients read the exit code, which only a line of the answer has.
+        // Clients read the exit code, which only a message in the stream can carry.
         Cause::Exit { command, code } => {
             let message = format!("The command '{command}' returned a non-zero code: {code}");
             let detail = ErrorDetail { code: Some(i64::from(*code)), message: message.clone() };

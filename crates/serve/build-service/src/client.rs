@@ -1,4 +1,4 @@
-//! The client of a build, as the builder sees it: its session has the files, secrets, agents and logins.
+//! Provides build inputs from a BuildKit session: files, secrets, SSH agents and registry credentials.
 
 mod agent;
 mod context_receiver;
@@ -29,13 +29,13 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::OnceCell;
 
-/// The name under which Docker's clients keep the login of Docker Hub.
+/// The hostname for requesting Docker Hub credentials from a session.
 const DOCKER_HUB_HOST: &str = "registry-1.docker.io";
 
 /// Credentials by registry.
 pub type Logins = BTreeMap<String, RegistryAuth>;
 
-/// The client of one build.
+/// The inputs that a BuildKit client provides to one build.
 pub struct Client {
     build: Build,
     options: Options,
@@ -44,14 +44,14 @@ pub struct Client {
     /// Other builds of the same client, whose images are contexts of this one.
     others: BTreeMap<String, RunningBuild>,
     logins: Logins,
-    /// The main context, if it came as one archive.
+    /// The main context, if it is an upload or a URL.
     archive: OnceCell<Arc<Context>>,
     recipe: OnceLock<Arc<DockerfileSource>>,
     agents: agent::Agents,
 }
 
 impl Client {
-    /// The client of a build with these options.
+    /// Creates the inputs for an admitted build.
     pub fn new(
         build: Build,
         options: Options,
@@ -73,12 +73,12 @@ impl Client {
         }
     }
 
-    /// What the client asked for.
+    /// Returns the build's frontend options.
     pub fn options(&self) -> &Options {
         &self.options
     }
 
-    /// Reads the Dockerfile and what the context leaves out.
+    /// Fetches and parses the Dockerfile and its ignore patterns.
     pub(crate) async fn recipe(&self, journal: &ProgressWriter) -> Result<Arc<DockerfileSource>, Failure> {
         let name = &self.options.dockerfile;
         let (text, ignored) = self.definition(journal).await.map_err(|error| Failure::new(error.whole()))?;
@@ -87,7 +87,7 @@ impl Client {
         Ok(Arc::clone(self.recipe.get_or_init(|| Arc::new(recipe))))
     }
 
-    /// The texts of the Dockerfile, and of the file that says what the context leaves out.
+    /// Fetches the contents of the Dockerfile and its ignore file.
     async fn definition(&self, journal: &ProgressWriter) -> Result<(Vec<u8>, Option<Vec<u8>>)> {
         let name = &self.options.dockerfile;
         let own = format!("{name}.dockerignore");
@@ -121,7 +121,7 @@ impl Client {
         Ok(dir.tree().read(DOCKERIGNORE, MAX_FILE_SIZE)?)
     }
 
-    /// Receives the `.dockerignore` of a directory, which is the main context or one with a name.
+    /// Receives only the `.dockerignore` of the main context or a named context.
     async fn only_dockerignore(
         &self,
         directory: &str,
@@ -137,7 +137,7 @@ impl Client {
         entry.done(received)
     }
 
-    /// The main context, if it does not come as a directory.
+    /// Returns an uploaded or remote main context, fetching it on first use.
     async fn archive(&self, journal: &ProgressWriter) -> Result<Arc<Context>> {
         let receive = async || match &self.options.context {
             ContextLocation::Upload(id) => {
@@ -146,14 +146,14 @@ impl Client {
             }
             ContextLocation::Remote(url) => self.remote(url, journal).await,
             _ => {
-                let text = "the context of this build is neither a directory, nor an archive, nor a URL";
+                let text = "the build context must be a directory, an archive or a URL";
                 Err(Cause::Unsupported(text.to_owned()).into())
             }
         };
         self.archive.get_or_try_init(receive).await.cloned()
     }
 
-    /// Gets the files behind a URL.
+    /// Fetches a remote context.
     async fn remote(&self, url: &str, journal: &ProgressWriter) -> Result<Arc<Context>> {
         self.node.builder.remote_context(url, keeps_git(&self.options), self, journal).await
     }
@@ -165,20 +165,21 @@ impl Client {
         unpacked.map_err(|_| gantry_builder::Error::from(Cause::Cancelled("unpacking the context")))?
     }
 
-    /// Receives a directory, or those of its files that are new.
+    /// Receives a directory, transferring only the files that are not cached.
     async fn receive(&self, selection: Selection, id: &str, entry: &StepProgress) -> Result<Arc<Context>> {
         let found = self.build.session_with(&selection.directory, &self.options).await;
         let session = found.map_err(|error| of_session(&error))?;
-        // What was selected is a part of the key: else each of two selections would take away the other's files.
+        // Include the selection in the key so that different selections do not evict each other's files.
         let key = self.pass.tenant().key(&format!("{}\0{selection}", session.shared_key()));
         let (contexts, id, reporter) =
             (self.node.builder.contexts().clone(), id.to_owned(), entry.reporter());
-        // The files are written by a thread of their own, so that a slow disk delays nobody else.
+        // Write on a blocking thread so that a slow disk does not stall other tasks.
         let runtime = tokio::runtime::Handle::current();
         let receiving = move || loop {
             let mut intake = ContextReceiver::new(contexts.receive(&key), Meter::new(reporter.clone(), &id));
             runtime.block_on(session.receive(&selection, &mut intake)).map_err(|error| of_session(&error))?;
-            // Another project may have a folder of this name. Then its files are forgotten, and these come whole.
+            // If the cached files belong to another project with the same directory name, evict them and
+            // transfer everything.
             if let Some(context) = intake.done()? {
                 return Ok(context);
             }
@@ -289,7 +290,7 @@ impl Inputs for Client {
                 return Some(login.clone());
             }
             let host = if registry == DEFAULT_DOMAIN { DOCKER_HUB_HOST } else { registry };
-            // Without a login, the registry itself says what is missing.
+            // On failure, continue anonymously and let the registry report missing credentials.
             let login = self.session().await.ok()?.credentials(host).await.ok()??;
             let secret = String::from_utf8(login.secret.reveal().to_vec()).ok()?;
             Some(match login.username.is_empty() {

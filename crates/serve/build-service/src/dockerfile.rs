@@ -1,4 +1,4 @@
-//! A recipe is a Dockerfile with its `.dockerignore`, as far as the client's options do not matter.
+//! Loads a Dockerfile and its `.dockerignore`, and combines them with client options into a build request.
 
 use crate::failure::failure;
 use crate::{attest, remote_cache};
@@ -16,44 +16,44 @@ use gantry_model::reference::{InvalidReference, Reference};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The file that says what a context leaves out.
+/// Name of the default ignore file.
 pub(crate) const DOCKERIGNORE: &str = ".dockerignore";
-/// Larger files are not read. BuildKit has the same limit.
+/// Maximum number of bytes read from a Dockerfile or ignore file, as in BuildKit.
 pub(crate) const MAX_FILE_SIZE: u64 = 16 << 20;
 
-/// A Dockerfile as it was read.
+/// A parsed Dockerfile and its ignore patterns.
 #[derive(Debug, Clone)]
 pub(crate) struct DockerfileSource {
-    /// Its name, as the client gave it.
+    /// File name as specified by the client.
     pub name: String,
-    /// Its text, as people may see it.
+    /// Source text for display, with credentials removed from URLs.
     pub text: String,
-    /// Its instructions.
+    /// Parsed instructions.
     pub file: Arc<Dockerfile>,
-    /// What the context leaves out.
+    /// Patterns excluded from the context.
     pub ignored: Patterns,
 }
 
 impl DockerfileSource {
-    /// Reads a Dockerfile. `ignored` is the text of the file that says what the context leaves out.
+    /// Parses a Dockerfile. `ignored` is the content of its ignore file, if any.
     pub fn read(name: &str, text: &[u8], ignored: Option<&[u8]>) -> Result<DockerfileSource> {
         let file = Arc::new(gantry_dockerfile::parse(text)?);
         let (name, text) = (name.to_owned(), shown(text));
         Ok(DockerfileSource { name, text, file, ignored: patterns(ignored, DOCKERIGNORE)? })
     }
 
-    /// What a client is told about an error in a build of this Dockerfile.
+    /// Converts a build error to a failure with an excerpt of this Dockerfile.
     pub fn failure(&self, error: &Error) -> Failure {
         failure(error, &self.name, &self.text)
     }
 
-    /// Reads the Dockerfile of a whole context; none if it is not there.
+    /// Loads a Dockerfile from a complete context. Returns `None` if it does not exist.
     pub fn from_context(files: &Tree, name: &str) -> Result<Option<DockerfileSource>> {
         let Some(text) = text_of(files, name)? else { return Ok(None) };
         DockerfileSource::read(name, &text, ignored_of(files, name)?.as_deref()).map(Some)
     }
 
-    /// What the builder has to do for one platform.
+    /// Validates the options and creates the builder request for one platform.
     pub fn request(&self, options: &Options, order: &BuildRequest, platform: &Platform) -> Result<Request> {
         let language = gantry_dockerfile::Options {
             target: options.target.clone(),
@@ -63,23 +63,24 @@ impl DockerfileSource {
             target_platform: platform.clone(),
             shows_platform: options.platforms.len() > 1,
             contexts: options.contexts.keys().cloned().collect(),
-            // A check without a target is about the whole file.
+            // Without a target, lint all stages.
             scope: match (options.question, &options.target) {
                 (Some(Subrequest::Lint), None) => Scope::All,
                 _ => Scope::Target,
             },
             ignored: self.ignored.clone(),
         };
-        // Clients name another front end this way, too.
+        // `BUILDKIT_SYNTAX` selects a frontend, like the `# syntax` directive.
         if let Some(front_end) = options.build_args.get("BUILDKIT_SYNTAX").filter(|name| !name.is_empty())
             && !gantry_dockerfile::is_built_in(front_end)
         {
             let text = format!(
-                "the front end {front_end:?} of BUILDKIT_SYNTAX is not supported: only docker/dockerfile is built in"
+                "the frontend {front_end:?} in BUILDKIT_SYNTAX is not supported: only docker/dockerfile is \
+                 built in"
             );
             return Err(Cause::Unsupported(text).into());
         }
-        // A mistake is told before anything runs.
+        // Report invalid export options before any step runs.
         attest::wanted(options)?;
         let caches = remote_cache::targets(&order.cache_to)?;
         for exporter in &order.exporters {
@@ -109,12 +110,12 @@ impl DockerfileSource {
     }
 }
 
-/// The text of a Dockerfile for excerpts. Logs of CI systems and the history keep those, so its URLs have no logins.
+/// Removes URL credentials from Dockerfile text, because excerpts end up in CI logs and the build history.
 pub(crate) fn shown(text: &[u8]) -> String {
     gantry_model::url::without_logins(&String::from_utf8_lossy(text))
 }
 
-/// The text of the file that says what a whole context leaves out for the Dockerfile of this name.
+/// Reads `<name>.dockerignore` from a complete context, falling back to `.dockerignore`.
 pub(crate) fn ignored_of(files: &Tree, name: &str) -> Result<Option<Vec<u8>>> {
     match files.read(&format!("{name}.dockerignore"), MAX_FILE_SIZE)? {
         Some(text) => Ok(Some(text)),
@@ -122,44 +123,46 @@ pub(crate) fn ignored_of(files: &Tree, name: &str) -> Result<Option<Vec<u8>>> {
     }
 }
 
-/// What a named context leaves out, by its own `.dockerignore`.
+/// Parses the `.dockerignore` of a named context.
 pub(crate) fn ignored_by(files: &Tree, context: &str) -> Result<Patterns> {
     let text = files.read(DOCKERIGNORE, MAX_FILE_SIZE)?;
     patterns(text.as_deref(), &format!("{DOCKERIGNORE} of build context {context:?}"))
 }
 
 fn patterns(text: Option<&[u8]>, file: &str) -> Result<Patterns> {
-    let failed = |error| Cause::Client(format!("read {file}: {}", gantry_model::error::chain(&error))).into();
+    let failed = |error| {
+        Cause::Client(format!("failed to read {file}: {}", gantry_model::error::chain(&error))).into()
+    };
     Patterns::read(text.unwrap_or_default()).map_err(failed)
 }
 
-/// `--output …,rewrite-timestamp=true`
+/// Returns whether any `--output` sets `rewrite-timestamp=true`.
 fn rewrites_times(order: &BuildRequest) -> bool {
     let says =
         |exporter: &Exporter| exporter.attributes.get("rewrite-timestamp").is_some_and(|v| v == "true");
     order.exporters.iter().any(says)
 }
 
-/// The text of a Dockerfile; none if it is not there.
+/// Reads a Dockerfile, returning `None` if it does not exist.
 pub(crate) fn text_of(files: &Tree, name: &str) -> Result<Option<Vec<u8>>> {
     match files.read(name, MAX_FILE_SIZE)? {
         Some(text) => Ok(Some(text)),
-        // Projects from other systems have it in small letters.
+        // Projects from case-insensitive file systems may use a lowercase name.
         None => Ok(files.read(&name.to_lowercase(), MAX_FILE_SIZE)?),
     }
 }
 
-/// Whether a context from a repository has its folder `.git`.
+/// Returns whether a Git context keeps its `.git` directory.
 pub(crate) fn keeps_git(options: &Options) -> bool {
     crate::build_args::is_set(options, "BUILDKIT_CONTEXT_KEEP_GIT_DIR")
 }
 
-/// The platforms that a client wants; the node's own unless it says otherwise.
+/// Returns the requested platforms, defaulting to the host's.
 pub(crate) fn platforms(options: &Options) -> Vec<Platform> {
     if options.platforms.is_empty() { vec![Platform::host()] } else { options.platforms.clone() }
 }
 
-/// Why a named context does not identify an image.
+/// An invalid image reference in a named context.
 #[derive(Debug, thiserror::Error)]
 enum ContextError {
     #[error(transparent)]
@@ -168,7 +171,7 @@ enum ContextError {
     Layout,
 }
 
-/// The named contexts that are images.
+/// Parses the named contexts that refer to images.
 fn images(options: &Options) -> Result<BTreeMap<String, NamedImage>> {
     let read = |(name, context): (&String, &Context)| {
         let image = match context {
@@ -184,7 +187,7 @@ fn images(options: &Options) -> Result<BTreeMap<String, NamedImage>> {
     options.contexts.iter().filter_map(read).collect()
 }
 
-/// Reads `NAME[:TAG]@DIGEST`. The client has looked the tag up.
+/// Parses `NAME[:TAG]@DIGEST`, ignoring the tag because the client has already resolved it.
 fn layout(text: &str) -> Option<NamedImage> {
     let (name, digest) = text.split_once('@')?;
     let dir = name.split(':').next()?.to_owned();

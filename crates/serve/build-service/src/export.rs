@@ -1,4 +1,4 @@
-//! Brings finished images where the client wants them: to this node's images, to registries, or back to the client.
+//! Exports built images to the local image store, to registries or to the client.
 
 mod blobs;
 mod files;
@@ -27,7 +27,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Where the images of one build go.
+/// The export phase of one build.
 pub(crate) struct Export<'a> {
     pub node: &'a BuildEnv,
     pub build: &'a Build,
@@ -37,7 +37,7 @@ pub(crate) struct Export<'a> {
 }
 
 impl Export<'_> {
-    /// Gives the images to all exporters of the build.
+    /// Runs all of the build's exporters, then its cache exports.
     pub async fn run(&self, images: &[Arc<BuiltImage>]) -> Result<Exported, Failure> {
         let mut exported = Exported::default();
         for exporter in &self.build.request().exporters {
@@ -63,7 +63,8 @@ impl Export<'_> {
         Ok(exported)
     }
 
-    /// Leaves the steps' results in caches outside this node. Gives the manifest of that in a folder, which the client lists.
+    /// Runs the cache exports. Returns the manifest of a `type=local` cache, which the client adds to its
+    /// index.
     async fn leave_caches(&self, images: &[Arc<BuiltImage>]) -> Result<Option<Descriptor>> {
         let mut listed = None;
         for target in remote_cache::targets(&self.build.request().cache_to)? {
@@ -99,7 +100,7 @@ impl Export<'_> {
             Target::Archive => self.send_archive(exporter.number, in_dirs(images, exporter)).await,
             Target::Image { names, .. } => {
                 let id = self.send_image(exporter.number, images, names).await?;
-                // What a registry knows goes first.
+                // Prefer the digest from an image exporter, which may be a registry digest.
                 if exported.digest.is_none() {
                     (exported.digest, exported.config_digest, exported.names) = (id, id, names.clone());
                 }
@@ -130,7 +131,7 @@ impl Export<'_> {
         let builder = self.node.builder.clone();
         let content = in_chunks(move |out| {
             if share_a_dir(&images) {
-                // This refuses a file that would hide another one.
+                // Fail if several platforms contain the same file path.
                 Listing::open(&builder, &images).map_err(io::Error::other)?;
             }
             let mut shown = Vec::new();
@@ -149,7 +150,7 @@ impl Export<'_> {
         self.send_file(number, content).await
     }
 
-    /// Gives the id of the first image.
+    /// Sends an image archive and returns the ID of the first image.
     async fn send_image(
         &self,
         number: u32,
@@ -163,7 +164,7 @@ impl Export<'_> {
         Ok(lent.ids.first().map(|id| id.digest()))
     }
 
-    /// Gives the descriptor of the image's manifest or index.
+    /// Writes an OCI layout on the client and returns the descriptor of its manifest or index.
     async fn send_blobs(&self, images: &[Arc<BuiltImage>], names: &[Reference]) -> Result<Descriptor> {
         let session = self.build.session().await.map_err(|error| of_session(&error))?;
         let lent =

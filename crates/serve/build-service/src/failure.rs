@@ -1,4 +1,4 @@
-//! Failures of builds, as BuildKit's clients show them: with an excerpt of the Dockerfile.
+//! Conversions between builder errors and BuildKit protocol errors.
 
 use gantry_builder::Error;
 use gantry_builder::error::Cause;
@@ -6,7 +6,7 @@ use gantry_buildkit::session::SessionError;
 use gantry_buildkit::{Excerpt, Failure};
 use gantry_dockerfile::Lines;
 
-/// What a client is told about an error of the builder. `name` and `text` are those of the Dockerfile.
+/// Converts a build error to a failure with an excerpt. `name` and `text` describe the Dockerfile.
 pub(crate) fn failure(error: &Error, name: &str, text: &str) -> Failure {
     let mut failure = Failure::new(error.whole());
     if let Cause::Exit { code, .. } = error.cause() {
@@ -22,7 +22,7 @@ pub(crate) fn failure(error: &Error, name: &str, text: &str) -> Failure {
     }
 }
 
-/// An error of the client's session, for the builder.
+/// Converts a session error to a build error.
 pub(crate) fn of_session(error: &SessionError) -> Error {
     Cause::Client(gantry_model::error::chain(error)).into()
 }

@@ -1,8 +1,9 @@
-//! The latest builds, for `docker buildx history`.
+//! Recent builds, for `docker buildx history`.
 //!
-//! A history with a folder outlives the daemon. Each build that has ended has two files there, named by the digest of its id:
-//! `NAME.json` with the record, and `NAME.news` with steps and output. They are written after the client has its answer, and not
-//! synced. What can't be written stays in memory, and what can't be read is removed.
+//! A history backed by a directory survives daemon restarts. Each finished build has two files named after
+//! the digest of its ID: `NAME.json` holds the record, and `NAME.news` the steps and output. They are written
+//! in the background and not synced. Entries that cannot be written stay in memory, and unreadable records
+//! are deleted.
 
 use gantry_buildkit::{Change, Failure, Query, Record};
 use gantry_linux::file::replace;
@@ -16,33 +17,33 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-/// So many builds are remembered, besides those that run or that a user has pinned.
+/// Maximum number of records, excluding running and pinned builds.
 const MAX_RECORDS: usize = 50;
 const RECORD_EXTENSION: &str = "json";
 const EVENTS_EXTENSION: &str = "news";
 
-/// The latest builds. Clones are handles to the same ones.
+/// One tenant's build history. Clones share the same state.
 #[derive(Clone, Default)]
 pub(crate) struct History(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    /// The one that has begun or ended last comes first.
+    /// Entries, most recently started or finished first.
     builds: Mutex<Vec<HistoryEntry>>,
     dir: Option<PathBuf>,
-    /// One thread at a time brings the folder up to date.
+    /// Serializes writes to the directory.
     writing: Mutex<()>,
 }
 
 #[derive(Clone)]
 struct HistoryEntry {
     record: Record,
-    /// As long as they are not in their file.
+    /// Progress events, or `None` once they are on disk.
     events: Option<Arc<Vec<Event>>>,
 }
 
 impl History {
-    /// The history in a folder. Blocks.
+    /// Loads the history from `dir`. Performs blocking I/O.
     pub fn open(dir: PathBuf) -> History {
         let files: Vec<_> = fs::read_dir(&dir).into_iter().flatten().flatten().map(|e| e.path()).collect();
         let records = files.iter().filter(|path| path.extension().is_some_and(|end| end == RECORD_EXTENSION));
@@ -54,7 +55,7 @@ impl History {
         };
         let needed: HashSet<_> = builds.iter().flat_map(of).collect();
         for path in files.iter().filter(|path| !needed.contains(*path)) {
-            // The next start tries again.
+            // A failed removal is retried on the next start.
             let _ = fs::remove_file(path);
         }
         History(Arc::new(Inner { builds: Mutex::new(builds), dir: Some(dir), ..Inner::default() }))
@@ -64,7 +65,7 @@ impl History {
         self.0.builds.lock()
     }
 
-    /// Takes the record of a build that begins or has ended.
+    /// Adds or replaces a build's record and evicts the oldest records beyond the limit.
     pub fn add(&self, mut record: Record, news: Vec<Event>) {
         forget_logins(&mut record);
         let mut changed: Vec<_> = record.ended.map(|_| record.build.clone()).into_iter().collect();
@@ -85,13 +86,13 @@ impl History {
             let this = self.clone();
             gantry_task::spawn_blocking(move || {
                 for error in changed.iter().filter_map(|id| this.save(id).err()) {
-                    tracing::warn!(%error, "the history of builds is not up to date on the disk");
+                    tracing::warn!(%error, "failed to save the build history");
                 }
             });
         }
     }
 
-    /// The records that a client asks for. The one that has begun last comes first.
+    /// Returns the matching records, most recently started first.
     pub fn find(&self, query: &Query) -> Vec<Record> {
         let is_wanted = |record: &&Record| {
             query.build.as_ref().is_none_or(|id| *id == record.build)
@@ -100,7 +101,7 @@ impl History {
         let builds = self.lock();
         let mut found: Vec<_> = builds.iter().map(|build| &build.record).filter(is_wanted).collect();
         found.sort_by_key(|record| Reverse(record.started));
-        // The limit is for builds that have ended.
+        // The limit applies only to finished builds.
         let mut places = 0..query.limit.unwrap_or(u32::MAX);
         found
             .into_iter()
@@ -109,17 +110,17 @@ impl History {
             .collect()
     }
 
-    /// The news of a build that has ended.
+    /// Returns the progress events of a finished build.
     pub async fn events(&self, id: &str) -> Option<Vec<Event>> {
         if let Some(news) = self.ended(id)?.events {
             return Some(news.to_vec());
         }
         let text = tokio::fs::read(file(self.0.dir.as_ref()?, id, EVENTS_EXTENSION)).await;
-        // A crash of the machine may have left the record without them.
+        // The events file may be missing or corrupt after a host crash.
         Some(text.ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default())
     }
 
-    /// Pins or removes a record.
+    /// Pins, unpins or removes a record.
     pub async fn change(&self, id: &str, change: Change) -> Result<(), Failure> {
         {
             let mut builds = self.lock();
@@ -129,7 +130,7 @@ impl History {
             match change {
                 Change::Remove if builds[at].record.ended.is_none() => {
                     return Err(Failure::new(format!(
-                        "remove the record of build {id:?}: the build still runs"
+                        "cannot remove the record of build {id:?}: the build is still running"
                     )));
                 }
                 Change::Remove => drop(builds.remove(at)),
@@ -139,14 +140,15 @@ impl History {
         let (this, own) = (self.clone(), id.to_owned());
         let saved = gantry_task::spawn_blocking(move || this.save(&own)).await;
         let saved = saved.unwrap_or_else(|error| Err(error.into()));
-        saved.map_err(|error| Failure::new(format!("write the record of build {id:?}: {error}")))
+        saved.map_err(|error| Failure::new(format!("failed to write the record of build {id:?}: {error}")))
     }
 
     fn ended(&self, id: &str) -> Option<HistoryEntry> {
         self.lock().iter().find(|build| build.record.build == id && build.record.ended.is_some()).cloned()
     }
 
-    /// Makes the files of a build say what is in memory now. So the order of calls does not count. Blocks.
+    /// Brings a build's files in line with the current in-memory state, so calls may run in any order.
+    /// Performs blocking I/O.
     fn save(&self, id: &str) -> io::Result<()> {
         let Some(dir) = &self.0.dir else { return Ok(()) };
         let _turn = self.0.writing.lock();
@@ -168,13 +170,14 @@ impl History {
     }
 }
 
-/// Ids are foreign text, so files are named by their digests.
+/// Returns the path of a build's file. IDs are untrusted, so they are hashed.
 fn file(dir: &Path, id: &str, end: &str) -> PathBuf {
     dir.join(format!("{}.{end}", Digest::from_content(id.as_bytes()).hex()))
 }
 
-/// Takes the logins out of URLs, and the queries out of those of contexts. Proxies have their logins in many forms, and the list of
-/// caches may have tokens.
+/// Removes credentials from URLs, and queries from context URLs.
+///
+/// Drops proxy settings and cache imports entirely, because they can contain credentials in many forms.
 fn forget_logins(record: &mut Record) {
     record
         .options
@@ -218,7 +221,7 @@ mod tests {
         vec![Event::Output(Output { step, is_error: false, data: b"said".to_vec(), time })]
     }
 
-    /// Runs the work, and waits for the files that it has ordered.
+    /// Runs `work` and waits for its background writes.
     fn finish<T>(work: impl Future<Output = T>) -> T {
         let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
         let result = runtime.block_on(work);

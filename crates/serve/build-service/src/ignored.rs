@@ -1,10 +1,10 @@
-//! Warnings about what a client asks for, and what has no effect here.
+//! Warnings about build options that Gantry ignores.
 
 use crate::remote_cache;
 use gantry_builder::ProgressWriter;
 use gantry_buildkit::{BuildRequest, Exporter, Options, Target};
 
-/// Tells of caches and of the attributes of outputs.
+/// Warns about ignored cache settings and exporter attributes.
 pub(crate) fn warn(order: &BuildRequest, options: &Options, journal: &ProgressWriter) {
     for kind in remote_cache::unknown(options, &order.cache_to) {
         let short = format!("a build cache of type {kind} has no effect here");
@@ -15,11 +15,11 @@ pub(crate) fn warn(order: &BuildRequest, options: &Options, journal: &ProgressWr
             (_, None | Some("min")) => {}
             ("inline", Some(mode)) => journal.warn(
                 format!("mode={mode} has no effect on an inline cache"),
-                "An image has only its own layers. Use type=registry,mode=max.",
+                "An inline cache covers only the image's own layers. Use type=registry,mode=max.",
             ),
             (_, Some("max")) => {}
             (_, Some(mode)) => {
-                journal.warn(format!("mode={mode} of a cache has no effect"), "Use min or max.")
+                journal.warn(format!("unknown cache mode={mode} has no effect"), "Use min or max.")
             }
         }
     }
@@ -30,26 +30,28 @@ pub(crate) fn warn(order: &BuildRequest, options: &Options, journal: &ProgressWr
     }
 }
 
-/// Tells of statements that no output takes.
+/// Warns if attestations are requested but no exporter produces an image.
 pub(crate) fn warn_about_attestations(order: &BuildRequest, options: &Options, journal: &ProgressWriter) {
     let is_image = |exporter: &Exporter| !matches!(exporter.target, Target::Directory | Target::Archive);
     let is_asked = options.attestations.values().any(|wanted| !wanted.contains("inline-only=true"));
     if is_asked && !order.exporters.iter().any(is_image) {
-        let short = "--provenance and --sbom have no effect on a build that gives no image".to_owned();
-        journal.warn(short, "Images have the statements. Use -t, --push or -o type=oci.");
+        let short = "--provenance and --sbom have no effect on a build that exports no image".to_owned();
+        journal.warn(short, "Attestations are attached to images. Use -t, --push or -o type=oci.");
     }
 }
 
-/// What happens in place of an attribute of an output; `None` if the client gets what it asks for.
+/// Explains why an exporter attribute is ignored, or returns `None` if no warning is needed.
 fn instead_of(name: &str, value: &str) -> Option<&'static str> {
     match (name, value) {
         ("name" | "push" | "tar" | "dest" | "rewrite-timestamp" | "platform-split", _) => None,
         ("store" | "oci-mediatypes", "true") | ("compression", "gzip") => None,
-        // Clients add these by themselves.
+        // Clients add these implicitly.
         ("unpack" | "prefer-image-digest" | "attestation-inline" | "buildinfo-attrs", _) => None,
-        ("store", _) => Some("The node keeps the image."),
+        ("store", _) => Some("The image is always stored on the node."),
         _ if name.contains("compression") => Some("Layers are compressed with gzip when they are pushed."),
-        _ if name.starts_with("annotation") => Some("Images built here have labels, and no annotations."),
-        _ => Some("Outputs take name, push, dest, tar, rewrite-timestamp and platform-split."),
+        _ if name.starts_with("annotation") => Some("Annotations are not supported. Use labels instead."),
+        _ => {
+            Some("Supported output attributes: name, push, dest, tar, rewrite-timestamp and platform-split.")
+        }
     }
 }

@@ -1,22 +1,39 @@
-//! Builds: the builder of this node, for the clients of BuildKit and for the classic `POST /build`.
+//! Connects a node's builder to BuildKit clients, the classic `POST /build` and `gantry build`.
 //!
-//! | module | what it does |
+//! [`BuildService`] combines the node's components ([`BuildEnv`]), the authorizer and the per-tenant state
+//! ([`Tenants`]). Every build passes admission before any step runs, and tenants cannot see each other's
+//! sessions, builds or history.
+//!
+//! # Modules
+//!
+//! | Module | Purpose |
 //! |---|---|
-//! | [`backend`] | answers BuildKit's clients (`/grpc`) |
-//! | [`classic`] | answers `POST /build` |
-//! | [`local`] | answers `gantry build` on the same machine |
-//! | `tenants` | keeps the sessions, builds and history of clients with different rights apart |
-//! | `client` | gets from a client's session what only the client has: files, secrets, an SSH agent, credentials |
-//! | `dockerfile` | a Dockerfile with what lies beside it, and the request that it makes with a client's options |
-//! | `running_build` | a build that runs while its client still talks |
-//! | `export` | brings a finished image where the client wants it |
-//! | `attest` | which statements about an image a client wants |
-//! | `remote_cache` | caches outside this node |
-//! | `check` | `docker build --check` and `--call` |
-//! | `history` | the latest builds |
-//! | [`cache`] | what is kept for later builds |
-//! | `step_spans` | the steps as spans |
-//! | `failure` | why a build failed, with the lines of its Dockerfile |
+//! | [`backend`] | BuildKit clients (`/grpc`) |
+//! | [`classic`] | `POST /build` |
+//! | [`local`] | `gantry build` |
+//! | `tenants` | Per-tenant namespaces |
+//! | `client` | Files, secrets, SSH agents and credentials from a session |
+//! | `dockerfile` | Dockerfile loading and build requests |
+//! | `running_build` | Background execution |
+//! | `export` | Image and file exporters |
+//! | `attest` | `--provenance` and `--sbom` |
+//! | `remote_cache` | `--cache-from` and `--cache-to` |
+//! | `check` | `--check` and `--call` |
+//! | `history` | Build history |
+//! | [`cache`] | Cache disk usage and pruning |
+//! | `step_spans` | Tracing spans for steps |
+//! | `failure` | Errors with Dockerfile excerpts |
+//!
+//! # Examples
+//!
+//! Validating the filters of `docker builder prune`:
+//!
+//! ```
+//! use gantry_build_service::cache::Filter;
+//!
+//! assert!(Filter::parse(&["type==exec.cachemount,inuse==false".to_owned()]).is_ok());
+//! assert!(Filter::parse(&["color==red".to_owned()]).is_err());
+//! ```
 
 mod attest;
 pub mod backend;
@@ -54,37 +71,38 @@ use std::sync::Arc;
 
 /// Serves the builds of one node.
 pub struct BuildService {
-    /// The parts of this node that builds need.
+    /// The node components used by builds.
     pub node: BuildEnv,
-    /// Admits builds, and what they use.
+    /// Authorizes builds and the resources they use.
     pub authorizer: Arc<gantry_auth::Authorizer>,
     /// The BuildKit sessions and build history of each client.
     pub tenants: Tenants,
 }
 
-/// The parts of this node that builds need.
+/// The node components used by builds.
 #[derive(Clone)]
 pub struct BuildEnv {
-    /// The daemon's id.
+    /// Daemon ID, reported as the BuildKit worker ID.
     pub id: String,
-    /// Builds.
+    /// Executes the builds.
     pub builder: Builder,
-    /// Events.
+    /// Container engine, used to publish image events.
     pub engine: Engine,
-    /// Takes the finished images.
+    /// Store that receives the built images.
     pub images: Arc<Store>,
-    /// Knows the ways to registries.
+    /// Provides the registry configuration.
     pub puller: Arc<Puller>,
-    /// Folder for sockets.
+    /// Directory for sockets.
     pub run_root: PathBuf,
-    /// The address at which containers reach the host, if the settings name one.
+    /// Configured `host-gateway` address, or `None` to use the default bridge's gateway.
     pub host_gateway: Option<IpAddr>,
-    /// Knows the default network.
+    /// Network manager, used to look up the default bridge.
     pub networks: Arc<gantry_network::Networks>,
 }
 
 impl BuildEnv {
-    /// The address at which containers reach the host. A migration may change that of the default network.
+    /// Returns the host's address as seen from containers. Not cached, because a migration can change the
+    /// default bridge's gateway.
     fn host_gateway(&self) -> Option<IpAddr> {
         self.host_gateway.or_else(|| {
             let bridge = self.networks.inspect(gantry_model::container::NetworkMode::BRIDGE).ok()?;
@@ -92,7 +110,7 @@ impl BuildEnv {
         })
     }
 
-    /// Records an image with what is to be stated about it, and gives it these names.
+    /// Stores per-platform images with their attestations and tags the result with `names`.
     async fn put(
         &self,
         pass: &AdmittedBuild,
@@ -119,7 +137,7 @@ impl BuildEnv {
         Ok(StoredImage { id, others })
     }
 
-    /// The same, with lines of progress in a step.
+    /// Stores and tags images like `put`, reporting progress to `entry`.
     async fn store(
         &self,
         pass: &AdmittedBuild,
@@ -147,10 +165,10 @@ impl BuildEnv {
         let (images, image, names) = (Arc::clone(&self.images), Arc::clone(image), names.to_vec());
         let put = move || images.put_built(&image.config, &image.layers, &names, &statements);
         let put = gantry_task::spawn_blocking(put).await;
-        Ok(put.map_err(|_| gantry_builder::Error::from(Cause::Cancelled("recording the image")))??)
+        Ok(put.map_err(|_| gantry_builder::Error::from(Cause::Cancelled("storing the image")))??)
     }
 
-    /// Records images that leave the node and are not to stay.
+    /// Stores images only for the duration of an export.
     async fn store_temporary(
         &self,
         pass: &AdmittedBuild,
@@ -164,7 +182,7 @@ impl BuildEnv {
         Ok(lent)
     }
 
-    /// Pushes an image of this node under one of its names.
+    /// Pushes the local image `name` to its registry.
     async fn push(
         &self,
         pass: &AdmittedBuild,
@@ -180,20 +198,20 @@ impl BuildEnv {
         let pushed = self.images.push(name, None, login, registries, Arc::new(())).await?;
         entry.transfer(&title, 0, 0, begun, true);
         if let Some(reason) = &pushed.unstated {
-            journal.warn(reason.clone(), "A registry needs to take OCI artifacts for that.");
+            journal.warn(reason.clone(), "Attestations require a registry that supports OCI artifacts.");
         }
         Ok(pushed)
     }
 }
 
-/// A recorded image.
+/// A build result in the image store.
 struct StoredImage {
     id: ImageId,
-    /// The images for its other platforms.
+    /// Images for the other platforms of a multi-platform build.
     others: Vec<ImageId>,
 }
 
-/// Images without a name. Dropping this removes them, unless they have got one.
+/// Untagged images that are removed on drop unless they have since been tagged.
 struct TemporaryImages {
     ids: Vec<ImageId>,
     images: Arc<Store>,
@@ -207,7 +225,7 @@ impl Drop for TemporaryImages {
                 let is_nameless = images.image(&id).is_ok_and(|image| image.is_dangling());
                 if is_nameless && let Err(error) = images.remove(&id.to_string(), false, &|_| Vec::new()) {
                     let error = gantry_model::error::chain(&error);
-                    tracing::warn!(error, "remove an image that was made for an output only");
+                    tracing::warn!(error, "failed to remove a temporary image after export");
                 }
             }
         });

@@ -1,5 +1,7 @@
-//! `POST /gantry/build`: a build for a client on this machine. Its folders are read where they are. If that may
-//! not be, they come with the order: `POST /gantry/build/archive`.
+//! The native build endpoints used by `gantry build`.
+//!
+//! `POST /gantry/build` reads a local client's directories in place. If that is not permitted, the client
+//! uploads them to `POST /gantry/build/archive`.
 
 mod cache_dir;
 mod files;
@@ -33,19 +35,20 @@ use std::sync::Arc;
 use tokio::sync::OnceCell;
 use tokio::sync::mpsc::UnboundedSender;
 
-/// What the client has.
+/// The inputs of a native build.
 struct LocalClient {
     node: BuildEnv,
     options: Options,
     files: Files,
     request: BuildBody,
     pass: Arc<AdmittedBuild>,
-    /// The build context, once it is needed.
+    /// The main context, resolved on first use.
     context: OnceCell<Arc<Context>>,
 }
 
 impl LocalClient {
-    /// The build context. One with a URL is fetched once, so that the Dockerfile and the steps see the same files.
+    /// Returns the main context. A remote context is fetched once, so the Dockerfile and the steps use the
+    /// same files.
     async fn context(&self, journal: &ProgressWriter) -> Result<Arc<Context>> {
         let find = async || match &self.options.context {
             ContextLocation::Remote(url) => self.remote(url, journal).await,
@@ -58,14 +61,15 @@ impl LocalClient {
         self.node.builder.remote_context(url, keeps_git(&self.options), self, journal).await
     }
 
-    /// The texts of the Dockerfile, and of the file that says what the context leaves out.
+    /// Returns the contents of the Dockerfile and its ignore file.
     async fn definition(&self, journal: &ProgressWriter) -> Result<(Vec<u8>, Option<Vec<u8>>)> {
         let BuildBody { dockerfile, dockerignore, context_has_dockerfile, .. } = &self.request;
         if !context_has_dockerfile {
             return Ok((dockerfile.clone().into(), Some(dockerignore.clone().into())));
         }
         let (name, files) = (&self.options.dockerfile, self.context(journal).await?.tree());
-        let missing = || Cause::Client(format!("read the Dockerfile: the build context has no file {name}"));
+        let missing =
+            || Cause::Client(format!("failed to read the Dockerfile: the build context has no file {name}"));
         Ok((text_of(&files, name)?.ok_or_else(missing)?, ignored_of(&files, name)?))
     }
 }
@@ -86,7 +90,7 @@ impl Inputs for LocalClient {
             if let Some(ContextLocation::Remote(url)) = self.options.contexts.get(name) {
                 return self.remote(url, journal).await;
             }
-            let missing = || Cause::Client(format!("there is no build context {name:?}")).into();
+            let missing = || Cause::Client(format!("build context {name:?} not found")).into();
             self.files.contexts.get(name).cloned().ok_or_else(missing)
         })
     }
@@ -95,7 +99,7 @@ impl Inputs for LocalClient {
         Box::pin(async move {
             let Some(value) = self.request.secrets.get(id) else { return Ok(None) };
             let decoded = STANDARD.decode(&value.0);
-            decoded.map(Some).map_err(|_| Cause::Client(format!("secret {id} is not in base64")).into())
+            decoded.map(Some).map_err(|_| Cause::Client(format!("secret {id} is not valid base64")).into())
         })
     }
 
@@ -105,7 +109,8 @@ impl Inputs for LocalClient {
 
     fn cache_dir<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Arc<dyn gantry_images::BlobDir>>> {
         Box::pin(async move {
-            let missing = || Cause::Client(format!("the folder {path:?} of a cache is not open")).into();
+            let missing =
+                || Cause::Client(format!("the client did not provide the cache directory {path:?}")).into();
             self.files.caches.get(path).cloned().map(|dir| dir as _).ok_or_else(missing)
         })
     }
@@ -119,7 +124,12 @@ fn outside(cache: &Cache) -> gantry_buildkit::options::Cache {
     gantry_buildkit::options::Cache { kind: cache.kind.clone(), attributes: cache.attributes.clone() }
 }
 
-/// Builds what was ordered, and tells `news` of it.
+/// Runs a native build and sends its progress and result to `news`.
+///
+/// # Errors
+///
+/// Returns 400 for invalid options, names or archives, and 415 if the client must upload its files. Also
+/// fails if admission is denied. Build failures are sent to `news` instead.
 pub async fn build(
     service: &Arc<BuildService>,
     principal: &Principal,
@@ -157,12 +167,12 @@ pub async fn build(
         Err(error) => Err(failure(&error, name, "")),
     };
     inputs.pass.end(last.is_ok());
-    // If nobody listens any more, nobody needs to know.
+    // The client may already have disconnected.
     let _ = news.send(last.unwrap_or_else(|failure| failure));
     Ok(())
 }
 
-/// The last line about a build that failed. `name` and `text` are those of the Dockerfile.
+/// Returns the final message of a failed build. `name` and `text` describe the Dockerfile.
 fn failure(error: &Error, name: &str, text: &str) -> BuildMessage {
     BuildMessage::Failure {
         message: error.whole(),

@@ -1,4 +1,4 @@
-//! `--cache-from` and `--cache-to`: caches outside this node, as clients name them.
+//! Parses `--cache-from` and `--cache-to`.
 
 use gantry_builder::error::Cause;
 use gantry_builder::{CacheLocation, CacheSource, CacheTarget, Result};
@@ -13,10 +13,10 @@ use std::io;
 use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
-/// How much of a blob travels at once.
+/// Buffer size in bytes for streaming blobs.
 const CHUNK_SIZE: usize = 256 * 1024;
 
-/// The caches that a build looks into.
+/// Returns the supported `--cache-from` sources.
 pub(crate) fn sources(options: &Options) -> Result<Vec<CacheSource>> {
     let source = |cache: &Cache| match cache.kind.as_str() {
         "registry" => Some(reference(cache).map(CacheSource::Registry)),
@@ -30,7 +30,7 @@ pub(crate) fn sources(options: &Options) -> Result<Vec<CacheSource>> {
     options.cache_from.iter().filter_map(source).collect()
 }
 
-/// Where a build leaves its cache.
+/// Returns the supported `--cache-to` destinations.
 pub(crate) fn targets(caches: &[Cache]) -> Result<Vec<CacheTarget>> {
     let target = |cache: &Cache| {
         let is = |name: &str, value: &str| cache.attributes.get(name).is_some_and(|given| given == value);
@@ -43,20 +43,21 @@ pub(crate) fn targets(caches: &[Cache]) -> Result<Vec<CacheTarget>> {
         Some(location.map(|location| CacheTarget { location, has_all_stages, may_fail }))
     };
     let targets: Vec<CacheTarget> = caches.iter().filter_map(target).collect::<Result<_>>()?;
-    // buildx would write one manifest into the index of both (findings/buildx-two-cache-folders-one-manifest.sh).
+    // buildx would write the same manifest to both indexes
+    // (findings/buildx-two-cache-folders-one-manifest.sh).
     let has_dir = |is_max| {
         targets
             .iter()
             .any(|one| matches!(one.location, CacheLocation::Dir(_)) && one.has_all_stages == is_max)
     };
     if has_dir(true) && has_dir(false) {
-        let text = "--cache-to: the caches of type local of one build must have the same mode";
+        let text = "--cache-to: all type=local caches must have the same mode";
         return Err(Cause::Unsupported(text.to_owned()).into());
     }
     Ok(targets)
 }
 
-/// Refuses a cache that would take the place of an image that the build pushes.
+/// Rejects a cache export that would overwrite an image pushed by the same build.
 pub(crate) fn check_no_overlap(caches: &[CacheTarget], pushed: &Reference) -> Result<()> {
     let place = CacheLocation::Registry(pushed.clone().with_default_tag());
     if caches.iter().all(|cache| cache.location != place) {
@@ -68,13 +69,13 @@ pub(crate) fn check_no_overlap(caches: &[CacheTarget], pushed: &Reference) -> Re
     Err(Cause::Unsupported(text).into())
 }
 
-/// Whether the image itself is to be a cache.
+/// Returns whether an inline cache is requested.
 pub(crate) fn is_inline(options: &Options, caches: &[Cache]) -> bool {
     crate::build_args::is_set(options, "BUILDKIT_INLINE_CACHE")
         || caches.iter().any(|cache| cache.kind == "inline")
 }
 
-/// The kinds of caches that have no effect here.
+/// Returns the requested cache types that are unsupported.
 pub(crate) fn unknown<'a>(options: &'a Options, caches: &'a [Cache]) -> impl Iterator<Item = &'a str> {
     let kinds = options.cache_from.iter().chain(caches).map(|cache| cache.kind.as_str());
     kinds.filter(|kind| !["registry", "local", "inline"].contains(kind))
@@ -84,10 +85,10 @@ fn reference(cache: &Cache) -> Result<Reference> {
     let missing = || Cause::Client("a cache of type registry needs ref=IMAGE".to_owned());
     let name = cache.attributes.get("ref").ok_or_else(missing)?;
     let parsed = Reference::parse(name).map(Reference::with_default_tag);
-    parsed.map_err(|error| Cause::Client(format!("cache in a registry, ref={name}: {error}")).into())
+    parsed.map_err(|error| Cause::Client(format!("invalid registry cache ref={name}: {error}")).into())
 }
 
-/// A folder that the client's session offers.
+/// A blob directory accessed through the client's session.
 pub(crate) struct SessionDir {
     pub session: Session,
     pub store: Store,

@@ -1,4 +1,4 @@
-//! A build for one platform that runs while its client still talks.
+//! Runs a single-platform build in the background, across the client's calls.
 
 use crate::dockerfile::DockerfileSource;
 use futures_util::FutureExt;
@@ -9,7 +9,7 @@ use gantry_buildkit::{Build, Failure};
 use std::sync::Arc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// A running build. It ends when the last handle is dropped.
+/// A handle to a running build. Dropping the last handle cancels the build.
 #[derive(Clone)]
 pub struct RunningBuild {
     outcome: Shared<BoxFuture<'static, Result<Arc<BuiltImage>, Error>>>,
@@ -19,7 +19,7 @@ pub struct RunningBuild {
 }
 
 impl RunningBuild {
-    /// Begins with the steps.
+    /// Starts the build in a new task.
     pub(crate) fn start(prepared: PreparedBuild, recipe: Arc<DockerfileSource>) -> RunningBuild {
         let stop = CancellationToken::new();
         let stopped = stop.clone();
@@ -35,7 +35,7 @@ impl RunningBuild {
         RunningBuild { outcome: outcome.boxed().shared(), stop, recipe, _guard: guard }
     }
 
-    /// Waits for the image. When the client stops the build, all steps have ended before this does.
+    /// Waits for the image. On cancellation, returns only after the build task has stopped.
     pub(crate) async fn image(&self, build: &Build) -> Result<Arc<BuiltImage>, Failure> {
         let outcome = self.outcome.clone();
         tokio::select! {

@@ -1,10 +1,11 @@
-//! The steps of builds for those who collect traces.
+//! Exports build steps as tracing spans.
 
 use gantry_builder::ProgressWriter;
 use gantry_model::build::{Event, Step};
 use gantry_telemetry::span::{self, SpanContext};
 
-/// A journal whose steps are also spans of this work, or of nobody's.
+/// Returns a progress writer that also records each completed step as a span, with `work` as its parent if
+/// given.
 pub(crate) fn progress_reporter(
     work: Option<SpanContext>,
     take: impl Fn(Event) + Send + Sync + 'static,
@@ -20,12 +21,12 @@ pub(crate) fn progress_reporter(
 fn record_span(step: &Step, work: Option<&SpanContext>) {
     let (Some(begun), Some(ended)) = (step.started, step.completed) else { return };
     let fields = [("gantry.build.cached", if step.cached { "true" } else { "false" })];
-    // The reason has the command in it.
+    // Omit the error message, because it contains the command.
     let failure = step.error.as_ref().map(|_| String::new());
     span::past(work.cloned(), &shown(&step.name), &fields, (begun, ended), failure);
 }
 
-/// A step's name without what the user wrote: `[stage-1 2/5] RUN`. People put passwords into commands and addresses.
+/// Strips user-supplied arguments, which may contain passwords, from a step name: `[stage-1 2/5] RUN`.
 fn shown(name: &str) -> String {
     let (place, rest) = match name.split_once("] ") {
         Some((place, rest)) if place.starts_with('[') => (Some(format!("{place}]")), rest),

@@ -1,4 +1,5 @@
-//! The tenants of BuildKit's protocol. Its clients name sessions, builds and results by ids, so each tenant has a space of its own.
+//! Per-tenant BuildKit state. Clients refer to sessions, builds and results by ID, so each tenant has its own
+//! namespace.
 
 use crate::BuildService;
 use crate::backend::{Backend, Output};
@@ -14,18 +15,19 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Those that have connected.
+/// The BuildKit namespace and build history of each known tenant.
 pub struct Tenants(Mutex<HashMap<Tenant, TenantState>>);
 
 struct TenantState {
     space: Arc<Namespace<Output>>,
     history: History,
-    /// As long as this has rights, the tenant may come again.
+    /// An idle tenant's state is kept as long as this identity has permissions.
     identity: Identity,
 }
 
 impl Tenants {
-    /// Begins with the node's owner, whose history is in this folder. That of others ends with the daemon. Blocks.
+    /// Loads the node owner's build history from the directory `history`. Other tenants' histories are kept
+    /// only in memory. Performs blocking I/O.
     pub fn open(history: PathBuf) -> Tenants {
         let owner =
             TenantState { space: Arc::default(), history: History::open(history), identity: Identity::Root };
@@ -36,7 +38,11 @@ impl Tenants {
         self.0.lock()
     }
 
-    /// The server for one connection of a client.
+    /// Creates a BuildKit server for one connection, in the namespace of the client's tenant.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an unrestricted client does not pass the administrator check.
     pub fn server(
         &self,
         service: &Arc<BuildService>,
@@ -44,7 +50,8 @@ impl Tenants {
     ) -> Result<Server<Backend>, ApiError> {
         let identity = match (&client.identity, &client.permissions.user) {
             _ if client.is_unlimited() => {
-                // So the connection is cut when the client is no administrator any more.
+                // Recording the requirement closes the connection if the client loses administrator
+                // permissions.
                 client.require_all()?;
                 Identity::Root
             }
@@ -60,7 +67,7 @@ impl Tenants {
         Ok(Server::within(Arc::clone(space), Backend::new(Arc::clone(service), client, history.clone())))
     }
 
-    /// Stops all builds.
+    /// Cancels the builds of all tenants and waits for them to stop.
     pub async fn stop(&self) {
         let spaces: Vec<_> = self.all().values().map(|known| Arc::clone(&known.space)).collect();
         futures_util::future::join_all(spaces.iter().map(|space| space.stop())).await;

@@ -1,4 +1,4 @@
-//! What a classic client reads while its image is built: `Step 1/3 : FROM busybox`, the output of the steps, and the image's id.
+//! Formats progress like the classic builder: `Step 1/3 : FROM busybox`, step output and the image ID.
 
 use crate::step_spans;
 use gantry_api::progress::JsonMessage;
@@ -12,20 +12,20 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Writes the lines of one build.
+/// Converts one build's progress events to text lines.
 #[derive(Clone)]
 pub(super) struct LineWriter {
     reports: ProgressSender,
-    /// Only the image's id is told.
+    /// Whether to print only the image ID.
     is_quiet: bool,
     headings: Arc<Mutex<Headings>>,
 }
 
-/// The first line of each step.
+/// The `Step N/M` heading of each step.
 #[derive(Default)]
 struct Headings {
     all: HashMap<Digest, String>,
-    /// The step under whose heading the next line would stand.
+    /// The step whose heading was printed most recently.
     last: Option<Digest>,
 }
 
@@ -34,7 +34,7 @@ impl LineWriter {
         LineWriter { reports, is_quiet, headings: Arc::default() }
     }
 
-    /// A journal whose news become lines.
+    /// Returns a progress writer that prints events as lines.
     pub fn progress_reporter(&self) -> ProgressWriter {
         let lines = self.clone();
         step_spans::progress_reporter(SpanContext::current(), move |event| lines.report(event))
@@ -61,7 +61,7 @@ impl LineWriter {
         }
     }
 
-    /// Stages run side by side, so a heading is repeated after the lines of another step.
+    /// Prints a step's heading unless it is already current. Stages run concurrently, so headings may repeat.
     fn turn_to(&self, step: Digest, headings: &mut Headings) {
         if let Some(heading) = headings.all.get(&step)
             && headings.last.replace(step) != Some(step)
@@ -82,7 +82,7 @@ impl LineWriter {
         }
     }
 
-    /// The image is there. docker-py finds its id in the line `Successfully built`.
+    /// Reports the finished image. docker-py parses the ID from the `Successfully built` line.
     pub fn end(&self, id: &ImageId, names: &[Reference]) {
         if self.is_quiet {
             return self.say(format!("{id}\n"));
@@ -95,12 +95,13 @@ impl LineWriter {
     }
 
     fn say(&self, text: String) {
-        // If the client is gone, the build is cancelled anyway.
+        // If the client has disconnected, the build is canceled anyway.
         let _ = self.reports.send(JsonMessage::stream(text));
     }
 }
 
-/// Splits `[stage-1 2/5] RUN make` into `2/5` and `RUN make`. Steps of the builder itself have no number.
+/// Splits `[stage-1 2/5] RUN make` into `2/5` and `RUN make`. Returns `None` for internal steps, which have
+/// no number.
 fn numbered(title: &str) -> Option<(&str, &str)> {
     let (http_ingress, text) = title.strip_prefix('[')?.split_once("] ")?;
     let number = http_ingress.rsplit(' ').next()?;

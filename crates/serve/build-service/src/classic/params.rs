@@ -1,4 +1,4 @@
-//! The parameters of `POST /build`. Both versions of the endpoint have the same ones, and they mean what BuildKit's options do.
+//! Translates the parameters of `POST /build`, in both its versions, to BuildKit frontend attributes.
 
 use base64::Engine as _;
 use gantry_api::auth::AuthConfig;
@@ -14,22 +14,22 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// What a classic client orders.
+/// The parsed parameters of `POST /build`.
 #[derive(Debug)]
 pub struct BuildParams {
-    /// Options under BuildKit's names.
+    /// BuildKit frontend attributes.
     pub options: BTreeMap<String, String>,
     /// Names for the image.
     pub names: Vec<Reference>,
     /// Credentials by registry.
     pub logins: BTreeMap<String, RegistryAuth>,
-    /// A network that BuildKit's options cannot name.
+    /// A named or `container:` network, which frontend attributes cannot express.
     pub network: Option<NetworkMode>,
-    /// Only the image's id is told.
+    /// Whether to print only the image ID.
     pub is_quiet: bool,
 }
 
-/// A limit as clients write it in the parameter `ulimits`.
+/// An element of the `ulimits` parameter.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct UlimitParam {
@@ -40,7 +40,7 @@ struct UlimitParam {
     hard: i64,
 }
 
-/// Parameters whose value is passed on, with BuildKit's names for them.
+/// Query parameters that are forwarded unchanged, with their frontend attribute names.
 const FORWARDED_PARAMS: [(&str, &str); 5] = [
     ("dockerfile", "filename"),
     ("target", "target"),
@@ -49,12 +49,18 @@ const FORWARDED_PARAMS: [(&str, &str); 5] = [
     ("shmsize", "shm-size"),
 ];
 
-/// Parameters that have the same name as an option. Unlike the others they keep a 0, which names a processor.
+/// Parameters forwarded under the same name. Unlike the others, they keep the value `0`, which is a valid CPU
+/// number.
 const RESOURCE_PARAMS: [&str; 7] =
     ["memory", "memswap", "cpushares", "cpuperiod", "cpuquota", "cpusetcpus", "cpusetmems"];
 
 impl BuildParams {
-    /// Reads the parameters.
+    /// Parses the query parameters and the `X-Registry-Config` header.
+    ///
+    /// # Errors
+    ///
+    /// Returns 400 for an invalid tag, platform or JSON parameter, for `squash`, and for a non-default
+    /// `isolation`.
     pub fn read(call: &RequestContext, headers: &HeaderMap) -> Result<BuildParams, ApiError> {
         refuse_impossible(call)?;
         let names =
@@ -72,23 +78,24 @@ impl BuildParams {
     }
 }
 
-/// Refuses what would give another image than the client expects.
+/// Rejects unsupported options that would produce an unexpected image if ignored.
 fn refuse_impossible(call: &RequestContext) -> Result<(), ApiError> {
     if call.query.flag("squash") {
         return Err(ApiError::bad_request(
-            "build with squash: layers are not merged; add a stage `FROM scratch` with `COPY --from=STAGE / /`, and repeat ENV, USER, CMD and the like there",
+            "squash is not supported: add a final stage `FROM scratch` with `COPY --from=STAGE / /`, and \
+             repeat instructions such as ENV, USER and CMD there",
         ));
     }
     match call.query.text("isolation") {
         None | Some("default") => Ok(()),
-        Some(other) => {
-            Err(ApiError::bad_request(format!("build with isolation {other:?}: Linux has only \"default\"")))
-        }
+        Some(other) => Err(ApiError::bad_request(format!(
+            "unsupported isolation {other:?}: Linux supports only \"default\""
+        ))),
     }
 }
 
-/// The images of the parameter `cachefrom`, as BuildKit's clients write them. It may also have ids, which no registry knows. The
-/// steps of this node are used anyway.
+/// Converts `cachefrom` to a `cache-imports` attribute. Skips image IDs: registries cannot resolve them, and
+/// the local cache is always used.
 fn cache_imports(call: &RequestContext) -> Result<Option<String>, ApiError> {
     let images: Option<Vec<String>> = call.query.json("cachefrom")?;
     let is_name = |image: &String| Digest::parse(image).is_err() && Reference::parse(image).is_ok();
@@ -110,7 +117,7 @@ fn options(call: &RequestContext) -> Result<BTreeMap<String, String>, ApiError> 
     let text = |name: &str| query.text(name).filter(|text| !text.is_empty() && *text != "0");
     let mut options = BTreeMap::new();
     if let Some(platform) = text("platform").filter(|platform| Platform::parse(platform).is_err()) {
-        // Docker's words, for which clients look.
+        // Clients match this message from Docker.
         let text = format!("{platform:?}: unknown operating system or architecture: invalid argument");
         return Err(ApiError::bad_request(text));
     }
@@ -123,7 +130,7 @@ fn options(call: &RequestContext) -> Result<BTreeMap<String, String>, ApiError> 
         options.extend(query.text(name).map(|text| (name.to_owned(), text.to_owned())));
     }
     options.extend(cache_imports(call)?.map(|imports| ("cache-imports".to_owned(), imports)));
-    // An argument without a value takes that of the client's environment, which the client has not set.
+    // A null value means that the variable was unset in the client's environment.
     let arguments: Option<BTreeMap<String, Option<String>>> = query.json("buildargs")?;
     let arguments = arguments.into_iter().flatten().filter_map(|(name, value)| Some((name, value?)));
     options.extend(arguments.map(|(name, value)| (format!("build-arg:{name}"), value)));
@@ -153,7 +160,7 @@ fn options(call: &RequestContext) -> Result<BTreeMap<String, String>, ApiError> 
     Ok(options)
 }
 
-/// Reads `X-Registry-Config`: the credentials of all registries that the client knows.
+/// Parses `X-Registry-Config`, which holds all of the client's registry credentials.
 fn logins(headers: &HeaderMap) -> BTreeMap<String, RegistryAuth> {
     use base64::engine::general_purpose::{STANDARD, URL_SAFE};
     let text = headers.get("x-registry-config").and_then(|value| value.to_str().ok()).unwrap_or_default();

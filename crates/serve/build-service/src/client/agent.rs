@@ -7,12 +7,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use tokio::sync::Mutex;
 
-/// The agents that the steps of one build use. Dropping it removes the sockets.
+/// The forwarded SSH agents of one build. Dropping it removes the sockets.
 #[derive(Default)]
 pub(super) struct Agents(Mutex<BTreeMap<String, Relay>>);
 
 impl Agents {
-    /// The socket for the agent with this id, if the client forwards it.
+    /// Returns the socket for agent `id`, or `None` if the client does not forward it.
     pub async fn socket(&self, id: &str, session: &Session, dir: &Path) -> Result<Option<PathBuf>> {
         let mut relays = self.0.lock().await;
         if let Some(relay) = relays.get(id) {

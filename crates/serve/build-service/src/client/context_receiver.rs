@@ -1,4 +1,4 @@
-//! An intake receives a client's directory into the builder's kept contexts, and tells how far it is.
+//! Receives a client's directory into the context store and reports transfer progress.
 
 use bytes::Bytes;
 use gantry_builder::Result;
@@ -17,13 +17,13 @@ pub(super) struct ContextReceiver {
 }
 
 impl ContextReceiver {
-    /// Receives into `incoming`, and counts what comes.
+    /// Creates a receiver that writes to `incoming` and reports to `meter`.
     pub fn new(incoming: Incoming, meter: Meter) -> ContextReceiver {
         meter.report(false);
         ContextReceiver { incoming, meter }
     }
 
-    /// Everything is there, or the client has to be asked again ([`Incoming::done`]).
+    /// Completes the transfer. Returns `None` if it must be repeated; see [`Incoming::is_misled`].
     pub fn done(self) -> Result<Option<Arc<Context>>> {
         self.meter.report(true);
         if self.incoming.is_misled() {
@@ -39,7 +39,7 @@ impl Receiver for ContextReceiver {
     type File = File;
 
     async fn entry(&mut self, entry: Entry) -> io::Result<Option<File>> {
-        // What an entry costs on the wire, beside its name.
+        // Approximate wire size of an entry in bytes, excluding its path.
         const ENTRY_OVERHEAD: usize = 40;
         self.meter.add(entry.path.as_os_str().len() + ENTRY_OVERHEAD);
         self.incoming.entry(entry)

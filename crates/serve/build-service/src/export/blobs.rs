@@ -1,4 +1,5 @@
-//! Sends the blobs of an image's archive to a folder of the client, one by one. So both forms have the same documents.
+//! Exports an OCI layout by streaming blobs out of the image archive, so that both formats have identical
+//! content.
 
 use crate::failure::of_session;
 use bytes::Bytes;
@@ -15,10 +16,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::StreamReader;
 
-/// How much of a blob travels at once.
+/// Buffer size in bytes for streaming blobs.
 const CHUNK_SIZE: usize = 256 * 1024;
 
-/// Gives the descriptor that the archive's index has.
+/// Sends the archive's blobs and returns the first descriptor in its index.
 pub(super) async fn send(archive: mpsc::Receiver<io::Result<Bytes>>, session: Session) -> Result<Descriptor> {
     let archive = body::blocking(StreamReader::new(ReceiverStream::new(archive)));
     let (mut archive, runtime) =
@@ -34,7 +35,7 @@ pub(super) async fn send(archive: mpsc::Receiver<io::Result<Bytes>>, session: Se
                         .write_blob(&Store::Export, &digest, entry.size, ReceiverStream::new(content))
                         .await
                 });
-                // A client that has the blob takes none of it.
+                // Sending stops early if the client already has the blob.
                 let _unwanted = chunks(&mut archive).try_for_each(|piece| sender.blocking_send(piece));
                 drop(sender);
                 runtime.block_on(written).map_err(|_| cancelled())?.map_err(|error| of_session(&error))?;
@@ -54,7 +55,7 @@ fn cancelled() -> gantry_builder::Error {
     Cause::Cancelled("sending an image").into()
 }
 
-/// The content of the present entry.
+/// Iterates over the content of the current tar entry.
 fn chunks<R: BufRead>(archive: &mut TarReader<R>) -> impl Iterator<Item = io::Result<Bytes>> {
     std::iter::from_fn(|| {
         let piece = archive.data().map(Bytes::copy_from_slice).map_err(io::Error::other);

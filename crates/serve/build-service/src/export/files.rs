@@ -1,4 +1,4 @@
-//! The files of finished images, as a client receives them in a directory.
+//! Lists the files of built images for export to a client directory.
 
 use gantry_builder::error::Cause;
 use gantry_builder::{BindSource, Builder, BuiltImage, Result};
@@ -14,23 +14,26 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Everything that is sent, in order. The images stay mounted meanwhile.
+/// The sorted entries to send. Keeps the images mounted until dropped.
 pub(super) struct Listing {
     images: Vec<(Root, BindSource)>,
     entries: std::vec::IntoIter<(Entry, Option<Content>)>,
 }
 
-/// Where the content of a file is: the image and the path in it.
+/// The location of a file: an image index and a path within that image.
 pub(super) struct Content(usize, PathBuf);
 
 impl Listing {
-    /// Mounts the images and lists their files. Blocks.
+    /// Mounts the images and lists their files. Performs blocking I/O.
     pub fn open(builder: &Builder, images: &[(PathBuf, Arc<BuiltImage>)]) -> Result<Listing> {
         let (mut mounted, mut entries) = (Vec::new(), Vec::new());
         for (index, (dir, image)) in images.iter().enumerate() {
             let shown = builder.show(&image.layers)?;
             let failed = |error: &dyn std::error::Error| {
-                Cause::Client(format!("list the files of the image: {}", gantry_model::error::chain(error)))
+                Cause::Client(format!(
+                    "failed to list the image's files: {}",
+                    gantry_model::error::chain(error)
+                ))
             };
             let root = Root::open(shown.path()).map_err(|error| failed(&error))?;
             let found = walk(&root).map_err(|error| failed(&error))?;
@@ -51,12 +54,12 @@ impl Listing {
     }
 }
 
-/// Whether the files of several platforms go to the same place.
+/// Returns whether several platforms are exported to the same directory.
 pub(super) fn share_a_dir(images: &[(PathBuf, Arc<BuiltImage>)]) -> bool {
     matches!(images, [(one, _), (other, _), ..] if one == other)
 }
 
-/// Makes one list of those of several platforms, which may have only folders in common.
+/// Merges the listings of several platforms. Fails if they share a path that is not a directory.
 fn merge(entries: &mut Vec<(Entry, Option<Content>)>) -> Result<()> {
     entries.sort_by(|(one, _), (other, _)| one.path.cmp(&other.path));
     entries.dedup_by(|(one, _), (other, _)| {
@@ -64,14 +67,12 @@ fn merge(entries: &mut Vec<(Entry, Option<Content>)>) -> Result<()> {
     });
     let Some(pair) = entries.windows(2).find(|pair| pair[0].0.path == pair[1].0.path) else { return Ok(()) };
     let path = pair[0].0.path.display();
-    Err(Cause::Client(format!(
-        "put the platforms into one folder (platform-split=false): several have /{path}"
-    ))
-    .into())
+    Err(Cause::Client(format!("cannot export with platform-split=false: multiple platforms contain /{path}"))
+        .into())
 }
 
-/// The images of a build, each with the folder for its files. Several platforms have a folder each, such as
-/// `linux_amd64`, unless `platform-split` says otherwise.
+/// Pairs each image with its output directory. Multi-platform builds use subdirectories such as
+/// `linux_amd64`, unless overridden by `platform-split`.
 pub(super) fn in_dirs(images: &[Arc<BuiltImage>], exporter: &Exporter) -> Vec<(PathBuf, Arc<BuiltImage>)> {
     let dir = |image: &BuiltImage| match exporter.splits_platforms.unwrap_or(images.len() > 1) {
         true => PathBuf::from(image.platform.to_string().replace('/', "_")),

@@ -1,4 +1,4 @@
-//! A folder of this machine with the blobs of a build cache, as an OCI layout has them.
+//! A build cache in a host directory, stored as an OCI layout.
 
 use gantry_engine::BoxFuture;
 use gantry_images::BlobDir;
@@ -10,14 +10,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::io::AsyncRead;
 
 const BLOBS: &str = "blobs/sha256";
-/// Number of the next unfinished file.
+/// Counter for unique temporary file names.
 static NEXT_TEMP_ID: AtomicU64 = AtomicU64::new(0);
 
-/// A folder that the client has open. Nothing outside it is touched, whatever links it has.
+/// A directory opened by the client. All access is confined to it, even through symlinks.
 pub struct HostDir(pub Root);
 
 impl HostDir {
-    /// The files belong to the owner of the folder, because that is whose cache it is.
+    /// Writes a blob atomically. New files belong to the owner of the cache directory.
     fn put(&self, blob: &Digest, size: u64, content: &mut File) -> io::Result<()> {
         let path = format!("{BLOBS}/{}", blob.hex());
         if self.0.stat(&path, Links::Keep).is_ok_and(|found| u64::try_from(found.st_size) == Ok(size)) {
@@ -26,7 +26,7 @@ impl HostDir {
         let above = self.0.stat("", Links::Keep)?;
         let owner = Owner { uid: Some(above.st_uid), gid: Some(above.st_gid) };
         self.0.mkdir_all(BLOBS, 0o755)?;
-        // Another build may write the same blob now.
+        // Use a unique temporary name, because another build may be writing the same blob.
         let part = format!("{path}.{}", NEXT_TEMP_ID.fetch_add(1, Ordering::Relaxed));
         let _ = self.0.unlink(&part);
         let mut file = self.0.create_new(&part, 0o644)?;

@@ -1,7 +1,7 @@
-//! The files of an order: the client's open folders, or archives of them.
+//! The input files of a native build: the client's open directories, or uploaded archives.
 //!
-//! A request with archives has the order as one line of JSON. The named contexts follow in the order of their names, each behind
-//! its length in eight bytes. The rest is the build context.
+//! An upload starts with the request as one line of JSON. The named contexts follow in name order, each
+//! prefixed with its length as a big-endian `u64`. The remainder is the main context.
 
 use super::cache_dir::HostDir;
 use crate::BuildEnv;
@@ -24,35 +24,39 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
-/// The longest order.
+/// Maximum size of the JSON request line in bytes.
 const MAX_REQUEST_SIZE: u64 = 8 << 20;
 
 type Archives = Box<dyn AsyncRead + Send + Unpin>;
 
-/// Where the files are.
+/// The location of a native build's files.
 pub enum Source {
-    /// At the process that asks, if that is known.
+    /// Directories held open by the client process, whose PID is given if known.
     Dirs(Option<PeerPid>),
-    /// In the rest of the request.
+    /// Archives in the remainder of the request body.
     Archives(Archives),
 }
 
-/// Reads a request with archives, up to them.
+/// Reads the JSON line of an upload and returns it with the unread archives.
+///
+/// # Errors
+///
+/// Returns 400 if the line is unreadable or invalid, or if it specifies SSH agents or cache directories.
 pub async fn read_request(request: axum::body::Body) -> Result<(BuildBody, Source), ApiError> {
     let (mut request, mut line) = (BufReader::new(body::reader(request)), Vec::new());
     let read = (&mut request).take(MAX_REQUEST_SIZE).read_until(b'\n', &mut line).await;
-    read.map_err(|error| ApiError::bad_request(format!("read the order of the build: {error}")))?;
+    read.map_err(|error| ApiError::bad_request(format!("failed to read the build request: {error}")))?;
     let order: BuildBody = body::parse(&line)?;
-    // They are paths of this machine, which the daemon would open.
+    // These refer to host paths, which the daemon must not open for this client.
     if !order.agents.is_empty() || !order.caches.is_empty() {
         return Err(ApiError::bad_request(
-            "a build whose files are sent has no SSH agents and no folders for caches",
+            "SSH agents and local cache directories are not supported when the build context is uploaded",
         ));
     }
     Ok((order, Source::Archives(Box::new(request))))
 }
 
-/// The files of an order.
+/// The contexts and cache directories of a native build.
 pub(super) struct Files {
     pub context: Arc<Context>,
     pub contexts: BTreeMap<String, Arc<Context>>,
@@ -60,7 +64,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// Opens the client's folders. Status 415 tells it to send them instead.
+    /// Opens the client's directories. Fails with status 415 to make the client upload them instead.
     pub fn open(
         principal: &Principal,
         caller: Option<PeerPid>,
@@ -68,14 +72,15 @@ impl Files {
     ) -> Result<Files, ApiError> {
         let send = |reason: &str| ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, reason);
         if order.sends_files {
-            return Err(send("the files are sent to the daemon"));
+            return Err(send("the build context must be uploaded to the daemon"));
         }
-        // The daemon reads as root, also what the client could not read. And it connects to the order's agents.
+        // The daemon reads files and connects to agent sockets as root, bypassing the client's own
+        // permissions.
         if !principal.is_unlimited() {
-            return Err(send("the daemon reads folders of its machine only for administrators"));
+            return Err(send("the daemon reads host directories only for administrators"));
         }
-        let caller =
-            caller.ok_or_else(|| send("the daemon reads folders only for clients at its own unix socket"))?;
+        let caller = caller
+            .ok_or_else(|| send("the daemon reads host directories only for clients on its Unix socket"))?;
         let context = |dir, ignored| Ok(Context::of_host(open(caller, dir)?, ignored));
         let named = order.contexts.iter().map(|(name, dir)| {
             let whole: Arc<Context> = context(dir, Patterns::default())?;
@@ -86,7 +91,7 @@ impl Files {
             Ok((path.clone(), Arc::new(HostDir(root))))
         });
         let failed = |error: Error| send(&error.whole());
-        // The recipe tells of mistakes in them, before any file is read.
+        // Invalid patterns are reported when the Dockerfile is parsed, before any file is read.
         let ignored = Patterns::read(order.dockerignore.as_bytes()).unwrap_or_default();
         let main = order.context.as_ref().map(|dir| context(dir, ignored));
         Ok(Files {
@@ -120,18 +125,19 @@ impl Files {
     }
 }
 
-/// Opens a folder that the client has open.
+/// Reopens a directory that the client process holds open.
 fn open(caller: PeerPid, dir: &Dir) -> Result<OwnedFd> {
-    // A daemon without root serves only its own user, whose descriptors are closed to its namespace.
+    // A rootless daemon cannot access file descriptors outside its user namespace. It serves only its own
+    // user, so it can use the path.
     let named =
         dir.path.as_ref().filter(|_| !gantry_linux::userns::is_initial()).map(|path| format!("{path}/."));
     let path = PathBuf::from(named.unwrap_or_else(|| format!("/proc/{}/fd/{}", caller.0, dir.descriptor)));
     let failed = |source: std::io::Error| {
-        Error::from(Cause::Io { operation: "open the client's folder", path: path.clone(), source })
+        Error::from(Cause::Io { operation: "open the client's directory", path: path.clone(), source })
     };
     let opened = std::fs::File::open(&path).map_err(failed)?;
     let stat = rustix::fs::fstat(&opened).map_err(|error| failed(error.into()))?;
-    // The client may have gone, and another process may have its number now.
+    // Guard against PID reuse after the client has exited.
     if (stat.st_dev, stat.st_ino) != (dir.device, dir.inode) {
         return Err(failed(std::io::ErrorKind::NotFound.into()));
     }
