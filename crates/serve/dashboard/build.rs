@@ -1,4 +1,4 @@
-//! Lists what `cargo xtask build` has put into `dist`, so that the executable contains it.
+//! Embeds the frontend files that `cargo xtask build` wrote to `dist`.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;

@@ -1,9 +1,11 @@
-//! Who is at the panel: the one place that decides. What that actor may do is decided by the node that it asks.
+//! Dashboard authentication. Authorization is left to the node that receives each request.
 //!
-//! A user of the cluster gets a session with a record, as from `gantry login --cluster`. Root, the bearer of a token, and everybody
-//! in a cluster without users get a signed text. That is good at every manager, because its key follows from that of the cluster's
-//! CA. The page keeps its session itself and sends it with each request. A cookie would also go to whatever else listens on the same
-//! machine.
+//! Cluster users get a stored session, as with `gantry login --cluster`. Root, token holders and all clients
+//! of a cluster without users get a signed token. It is valid on every manager, because the signing key is
+//! derived from the cluster's CA key.
+//!
+//! The frontend stores the session and sends it with each request. A cookie would leak to other servers on
+//! the same host.
 
 use crate::Dashboard;
 use crate::signed_token::{Holder, Purpose, SignedToken, sign, verify};
@@ -27,35 +29,40 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long a link is good for one log-in, in seconds.
+/// The lifetime of a single-use login link, in seconds.
 const LINK_TTL_SECS: i64 = 10 * 60;
-/// How often a stream looks whether the time of its session is over.
+/// The interval at which streams check whether their session has expired.
 const EXPIRY_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The protocol of WebSockets. Browsers can send a session with it, but no headers.
+/// The WebSocket subprotocol. Browsers cannot set headers on WebSockets, so they send the session as a second
+/// subprotocol.
 pub const WEBSOCKET_PROTOCOL: &str = "gantry";
 
-/// Links, sessions and passwords of the panel.
+/// Issues and verifies the dashboard's login links and sessions.
 pub struct Access {
     own: hmac::Key,
     users: Option<Users>,
-    /// Used links and ended sessions, until they would have expired. They are in a file, too.
+    /// The IDs of used links and revoked sessions, kept until they expire. Persisted in `file`.
     spent: Mutex<HashMap<String, i64>>,
     file: PathBuf,
-    /// Changes when a session ends early.
+    /// Notifies streams when a session is revoked.
     ended: watch::Sender<()>,
 }
 
-/// Somebody who is logged in, for one request.
+/// The authenticated session of one request.
 #[derive(Clone)]
 pub struct Session {
-    /// Who it is.
+    /// The logged-in client.
     pub principal: Principal,
-    /// Its text, unless it has a record.
+    /// The signed token, or `None` for a session that is stored in the cluster.
     pub signed: Option<SignedToken>,
 }
 
 impl Access {
-    /// Reads the node's own key, or makes it. Reads the users.
+    /// Loads or creates the node's signing key, and loads the htpasswd file and the revocation list.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the key cannot be read or created, or the htpasswd file cannot be loaded.
     pub fn open(data_root: &Path, settings: &DashboardSettings) -> Result<Access, DashboardError> {
         let path = data_root.join("panel.key");
         let failed = |operation| {
@@ -64,11 +71,11 @@ impl Access {
         };
         let secret = match std::fs::read(&path) {
             Ok(secret) if secret.len() == 32 => secret,
-            Ok(_) => new_key(&path).map_err(failed("make the panel's key"))?,
+            Ok(_) => new_key(&path).map_err(failed("failed to create the dashboard key"))?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                new_key(&path).map_err(failed("make the panel's key"))?
+                new_key(&path).map_err(failed("failed to create the dashboard key"))?
             }
-            Err(error) => return Err(failed("read the panel's key")(error)),
+            Err(error) => return Err(failed("failed to read the dashboard key")(error)),
         };
         let file = data_root.join("panel.ended");
         let spent = std::fs::read_to_string(&file).unwrap_or_default();
@@ -84,15 +91,19 @@ impl Access {
         })
     }
 
-    /// The keys of sessions. The first one signs.
+    /// Returns the keys that verify sessions. The first one also signs new sessions.
     fn keys(&self, dashboard: &Dashboard) -> Vec<hmac::Key> {
-        // The text is an input of the key derivation, so all managers must use the same one.
+        // This string is a key derivation input, so it must be the same on all managers.
         let shared = credentials::managers_key(&dashboard.authorizer, "gantry panel");
-        // Those who were logged in before the node had a cluster stay so.
+        // Keep accepting the node's own key, so that sessions survive joining a cluster.
         shared.into_iter().chain([self.own.clone()]).collect()
     }
 
-    /// A token for one log-in at this node, as this actor.
+    /// Creates a single-use token for logging in to this node as `principal`.
+    ///
+    /// # Errors
+    ///
+    /// Returns 403 if the principal is a scoped socket, and 500 if no random bytes are available.
     pub fn link(&self, principal: &Principal, client: &Client) -> Result<String, ApiError> {
         let is_root =
             principal.policy.has_users() || matches!(client, Client::Local(process) if process.uid == 0);
@@ -106,7 +117,12 @@ impl Access {
         sign(&self.own, Purpose::Link, Timestamp::now().as_second() + LINK_TTL_SECS, &holder)
     }
 
-    /// A new session for somebody who has a link.
+    /// Redeems a login link for a new session.
+    ///
+    /// # Errors
+    ///
+    /// Returns 403 if the link is invalid, used or expired. Also fails if its identity is no longer valid or
+    /// the session cannot be stored.
     pub async fn enter_with_link(
         &self,
         dashboard: &Dashboard,
@@ -119,7 +135,7 @@ impl Access {
         let Some(link) = link else {
             credentials::count_unauthenticated(&dashboard.authorizer, audit_event);
             return Err(ApiError::forbidden(
-                "this link was used or is too old: run `gantry dashboard` again",
+                "this link was used or has expired: run `gantry dashboard` again",
             ));
         };
         Principal::new(&dashboard.authorizer, identity(&link.holder), "link", audit_event.clone())?;
@@ -129,13 +145,19 @@ impl Access {
                 .token);
         }
         if gantry_auth::has_users(&dashboard.authorizer) {
-            // Root must get in to make room on a full disk.
+            // Ignore audit failures, so that root can log in to fix a full disk.
             drop(audit_event.begin());
         }
         self.signed_session(dashboard, &link.holder)
     }
 
-    /// A new session for somebody who knows a password. The htpasswd file counts for those who have none in the cluster.
+    /// Verifies a password and opens a session. The htpasswd file applies to users without a cluster
+    /// password.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the credentials are wrong, the user is disabled, the attempt is throttled, password login is
+    /// not available on this node, or the session cannot be stored.
     pub async fn enter_with_password(
         &self,
         dashboard: &Dashboard,
@@ -148,7 +170,7 @@ impl Access {
             self.check_file(dashboard, audit_event, user, password).await?;
             return self.signed_session(dashboard, &Holder::Anybody(user.to_owned()));
         }
-        // The users of providers choose their names themselves.
+        // Exclude OIDC users, who can choose their own names.
         let of_file = policy.entry::<User>(user).filter(|(_, own)| {
             own.origin.is_none()
                 && policy.get::<Password>(user).is_none()
@@ -158,7 +180,7 @@ impl Access {
             Some((entry, _)) => {
                 audit_event.is_of(user, "htpasswd");
                 let checked = self.check_file(dashboard, audit_event, user, password).await;
-                // The answer does not tell who is in the file.
+                // Use the same status as for cluster passwords, to avoid revealing who is in the file.
                 checked.map_err(|error| match error.status {
                     StatusCode::FORBIDDEN => ApiError::unauthorized(error.message),
                     _ => error,
@@ -182,7 +204,8 @@ impl Access {
     ) -> Result<(), ApiError> {
         let Some(users) = &self.users else {
             return Err(ApiError::forbidden(
-                "this node has no passwords for the panel: run `gantry dashboard`, which prints a link",
+                "this node has no passwords for the dashboard: run `gantry dashboard`, which prints a \
+                 login link",
             ));
         };
         if credentials::guess(&dashboard.authorizer, audit_event, user, async {
@@ -192,7 +215,7 @@ impl Access {
         {
             return Ok(());
         }
-        tracing::warn!(from = %audit_event.source, "wrong user or password for the panel");
+        tracing::warn!(from = %audit_event.source, "dashboard login failed: wrong user or password");
         Err(ApiError::forbidden("wrong user or password"))
     }
 
@@ -201,7 +224,12 @@ impl Access {
         sign(&self.keys(dashboard)[0], Purpose::Session, until, holder)
     }
 
-    /// Finds out who has sent a request.
+    /// Authenticates a request by its session token.
+    ///
+    /// # Errors
+    ///
+    /// Returns 401 if the token is missing, invalid, expired, revoked or not a session token, and 503 if the
+    /// policy is unavailable.
     pub async fn allow(
         &self,
         dashboard: &Dashboard,
@@ -210,7 +238,7 @@ impl Access {
     ) -> Result<Session, ApiError> {
         let refused = || ApiError::new(StatusCode::UNAUTHORIZED, "log in first");
         let Some(token) = token(headers) else {
-            // Each page that is opened begins so.
+            // Every new page load starts without a session, so do not audit it.
             audit_event.keep_quiet();
             return Err(refused());
         };
@@ -219,12 +247,12 @@ impl Access {
             let (identity, by) = credentials::bearer(&dashboard.authorizer, token).await?;
             let principal =
                 Principal::new(&dashboard.authorizer, identity, &format!("panel, {by}"), audit_event)?;
-            // Logging out removes the record, and a program may need its token.
+            // Reject API tokens, because logging out would delete a token that other software may depend on.
             let is_session = |id: &str| principal.policy.get::<Token>(id).is_some_and(|token| token.session);
             return match &principal.identity {
                 Identity::Token(id) if is_session(id) => Ok(Session { principal, signed: None }),
                 _ => Err(ApiError::unauthorized(
-                    "the panel takes sessions, and no other tokens: run `gantry dashboard`",
+                    "the dashboard accepts only session tokens: run `gantry dashboard`",
                 )),
             };
         }
@@ -241,7 +269,7 @@ impl Access {
         })
     }
 
-    /// Whether a signed text is still good.
+    /// Returns whether a signed token is still valid.
     fn stands(&self, dashboard: &Dashboard, signed: &SignedToken) -> bool {
         let is_known =
             |name: &str| name.is_empty() || self.users.as_ref().is_none_or(|users| users.knows(name));
@@ -252,13 +280,13 @@ impl Access {
         is_held && signed.until > Timestamp::now().as_second() && !self.spent().contains_key(&signed.id)
     }
 
-    /// Ends a session.
+    /// Revokes a signed session that expires at `until` (Unix seconds), and closes its streams.
     pub fn end(&self, id: &str, until: i64) {
         self.spend(id, until);
         self.ended.send_replace(());
     }
 
-    /// Returns when the session is over.
+    /// Waits until the session expires or is revoked.
     pub async fn over(&self, dashboard: &Dashboard, session: &Session) {
         let mut ended = self.ended.subscribe();
         loop {
@@ -279,7 +307,7 @@ impl Access {
         }
     }
 
-    /// Remembers that something can't be used again. Returns false if that was so before.
+    /// Adds a link or session to the revocation list. Returns `false` if it was already listed.
     fn spend(&self, id: &str, until: i64) -> bool {
         let mut spent = self.spent();
         let now = Timestamp::now().as_second();
@@ -288,7 +316,7 @@ impl Access {
         let lines: String = spent.iter().map(|(id, until)| format!("{id} {until}\n")).collect();
         let fresh = self.file.with_extension("new");
         if let Err(error) = std::fs::write(&fresh, lines).and_then(|()| std::fs::rename(&fresh, &self.file)) {
-            tracing::warn!(%error, "keep the ended sessions of the panel; they end again with the next one");
+            tracing::warn!(%error, "failed to save the revoked dashboard sessions; will retry on the next revocation");
         }
         is_new
     }
@@ -306,7 +334,7 @@ fn identity(holder: &Holder) -> Identity {
     }
 }
 
-/// The session that a request brings along.
+/// Extracts the session token from the `Authorization` header or the WebSocket subprotocols.
 fn token(headers: &HeaderMap) -> Option<&str> {
     let text = |name| headers.get(name).and_then(|value: &http::HeaderValue| value.to_str().ok());
     let bearer = text(header::AUTHORIZATION).and_then(|value| value.strip_prefix("Bearer "));
@@ -329,8 +357,7 @@ fn new_key(path: &Path) -> std::io::Result<Vec<u8>> {
     Ok(secret)
 }
 
-/// Refuses what pages of other sites send. A name that leads to this machine only by a trick of its owner's DNS is another
-/// site, too.
+/// Rejects cross-site requests, including DNS rebinding attacks on a loopback listener.
 pub fn same_site(way: AccessMode, headers: &HeaderMap) -> Result<(), ApiError> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let refused = || ApiError::forbidden("this request comes from another site");
@@ -349,7 +376,7 @@ pub fn same_site(way: AccessMode, headers: &HeaderMap) -> Result<(), ApiError> {
     }
 }
 
-/// Whether `HOST[:PORT]` is this machine.
+/// Returns whether `HOST[:PORT]` is `localhost` or a loopback address.
 pub fn is_loopback(host: &str) -> bool {
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next(),

@@ -1,4 +1,4 @@
-//! From the browser to the API of a node, this one or another.
+//! Proxies browser requests to the API of any node.
 
 use crate::Dashboard;
 use crate::access::WEBSOCKET_PROTOCOL;
@@ -20,12 +20,12 @@ use std::sync::Arc;
 use tokio::net::UnixStream;
 use tokio_tungstenite::tungstenite::protocol::Message;
 
-/// The name of the node that answers.
+/// The node name that refers to the local node.
 pub const LOCAL_NODE: &str = "here";
-/// What the panel has no use for: keys of the cluster, and more ways into the panel.
+/// API paths that are not proxied, because they expose cluster keys or create further dashboard logins.
 const BLOCKED_PATHS: [&str; 3] = ["/swarm/unlockkey", "/gantry/store", "/gantry/panel"];
 
-/// Passes a request on, and the connection if it becomes a stream.
+/// Proxies a request, including any connection upgrade.
 pub async fn pass(
     State(site): State<Site>,
     Path((node, _)): Path<(String, String)>,
@@ -45,7 +45,7 @@ pub async fn pass(
     Ok(response.map(|body| Body::from_stream(while_logged_in(site.dashboard, session, body))))
 }
 
-/// The pieces of an answer until the session ends.
+/// Streams a response body until the session ends.
 fn while_logged_in(
     dashboard: Arc<Dashboard>,
     session: Session,
@@ -55,7 +55,7 @@ fn while_logged_in(
         .take_until(Box::pin(async move { dashboard.access.over(&dashboard, &session).await }))
 }
 
-/// Sends an answer that doesn't end as messages of a WebSocket. The first one is its content type.
+/// Relays a streaming response as WebSocket messages. The first message is the content type.
 pub async fn follow(
     State(site): State<Site>,
     Path((node, _)): Path<(String, String)>,
@@ -82,7 +82,12 @@ pub async fn follow(
     Ok(response)
 }
 
-/// Sends a request of the daemon's own to a node, this one or another.
+/// Sends a request to a node's API with the daemon's own permissions.
+///
+/// # Errors
+///
+/// Fails if the node is unknown or unreachable, or the connection breaks. An HTTP error status is returned as
+/// `Ok`.
 pub async fn ask(
     dashboard: &Dashboard,
     node: &str,
@@ -91,7 +96,7 @@ pub async fn ask(
     send(connect(dashboard, node).await?, node, request).await
 }
 
-/// Sends an actor's request. The node decides about it, and notes it.
+/// Sends a request on behalf of `principal`. The target node authorizes and audits it.
 async fn ask_as(
     dashboard: &Dashboard,
     node: &str,
@@ -102,7 +107,7 @@ async fn ask_as(
     send(connect_as(dashboard, node, principal).await?, node, request).await
 }
 
-/// A connection to a node's API on which all requests are the actor's.
+/// Opens a connection to a node's API that is authenticated as `principal`.
 pub async fn connect_as(
     dashboard: &Dashboard,
     node: &str,
@@ -118,7 +123,7 @@ async fn send(
     node: &str,
     mut request: Request,
 ) -> Result<http::Response<Incoming>, ApiError> {
-    let failed = |error| ApiError::unavailable(format!("ask node {node}: {error}"));
+    let failed = |error| ApiError::unavailable(format!("request to node {node} failed: {error}"));
     let headers = request.headers_mut();
     for own in [header::AUTHORIZATION, header::SEC_WEBSOCKET_PROTOCOL, header::COOKIE] {
         headers.remove(own);
@@ -127,16 +132,20 @@ async fn send(
     gantry_http_client::send_over(stream, request).await.map_err(failed)
 }
 
-/// Ends a session at another manager, if that answers.
+/// Revokes a session on another manager, on a best-effort basis.
 pub async fn end_at(dashboard: Arc<Dashboard>, node: String, SignedToken { id, until, .. }: SignedToken) {
     let request = Request::post(format!("/gantry/panel/end?id={id}&until={until}")).body(Body::empty());
     let Ok(request) = request else { return };
     if let Err(error) = ask(&dashboard, &node, request).await {
-        tracing::debug!(node, error = error.message, "end a session of the panel at another manager");
+        tracing::debug!(
+            node,
+            error = error.message,
+            "failed to revoke a dashboard session on another manager"
+        );
     }
 }
 
-/// The request's target without the beginning and the node.
+/// Strips the route prefix and node name from a URI, and rejects blocked paths.
 fn target(uri: &Uri, beginning: &str) -> Result<Uri, ApiError> {
     let whole = uri.path_and_query().map_or("", |target| target.as_str());
     let rest = whole.strip_prefix(beginning).and_then(|rest| rest.find('/').map(|start| &rest[start..]));
@@ -149,7 +158,9 @@ fn target(uri: &Uri, beginning: &str) -> Result<Uri, ApiError> {
         words.windows(closed.len()).any(|part| part == closed)
     };
     if BLOCKED_PATHS.iter().any(is_closed) {
-        return Err(ApiError::forbidden("the panel doesn't show this: use the command line"));
+        return Err(ApiError::forbidden(
+            "this endpoint is not available in the dashboard: use the command line",
+        ));
     }
     rest.parse().map_err(|error| ApiError::bad_request(format!("invalid request path: {error}")))
 }
@@ -158,13 +169,15 @@ async fn connect(dashboard: &Dashboard, node: &str) -> Result<UnixStream, ApiErr
     if node != LOCAL_NODE {
         return Ok(dashboard.cluster.connect(node).await?);
     }
-    let failed = |error: &dyn std::fmt::Display| ApiError::unavailable(format!("reach the own API: {error}"));
+    let failed = |error: &dyn std::fmt::Display| {
+        ApiError::unavailable(format!("failed to connect to the local API: {error}"))
+    };
     let (near, far) = UnixStream::pair().map_err(|error| failed(&error))?;
     dashboard.clients.send(far).await.map_err(|error| failed(&error))?;
     Ok(near)
 }
 
-/// Copies until one side ends, or the session does.
+/// Relays an upgraded connection until it closes or the session ends.
 async fn carry(
     dashboard: Arc<Dashboard>,
     session: Session,

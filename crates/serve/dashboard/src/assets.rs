@@ -1,30 +1,30 @@
-//! The files of the panel. Their sources are in `web`, `cargo xtask build` bundles them with npm into `dist`, and they
-//! become a part of the executable. Without npm, there is only a page that says so.
+//! The embedded frontend files. `cargo xtask build` uses npm to bundle the sources in `web` into `dist`. A
+//! build without npm serves a placeholder page.
 
-/// Names with contents, compressed by gzip.
+/// File names and their gzip-compressed contents.
 const FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
 
-/// The first page of a build without the others.
+/// The index page of a build without the frontend.
 const PLACEHOLDER_PAGE: &str = "<!doctype html><meta charset=utf-8><title>Gantry</title>\
 <p>This gantry was built without the dashboard. <code>cargo xtask build</code> adds it if npm is installed.";
 
-/// A file as it goes to the browser.
+/// A static file to serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct File {
-    /// Its content type.
+    /// The MIME type.
     pub kind: &'static str,
-    /// Its content.
+    /// The response body.
     pub bytes: &'static [u8],
     /// Whether the content is compressed by gzip.
     pub is_compressed: bool,
 }
 
-/// Whether this build has the panel.
+/// Returns whether this build includes the frontend.
 pub fn is_there() -> bool {
     !FILES.is_empty()
 }
 
-/// The file with this name. The first page has the name `index.html`.
+/// Looks up an embedded file by name, such as `index.html`.
 pub fn file(name: &str) -> Option<File> {
     if !is_there() && name == "index.html" {
         return Some(File { kind: kind(name), bytes: PLACEHOLDER_PAGE.as_bytes(), is_compressed: false });

@@ -1,7 +1,6 @@
-//! `POST /deploy`: runs an application from a Compose file, says what that would change, or does something else with a whole
-//! application, such as removing it.
+//! `POST /deploy`: deploys, previews, rolls back, stops, starts, restarts or removes an application.
 //!
-//! The command line knows how to do that. So this node runs it as the actor, and passes its words on.
+//! The node runs the Gantry CLI on behalf of the user and streams its output.
 
 mod jail;
 
@@ -31,38 +30,38 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::ReaderStream;
 
-/// So many pieces of a command's words wait for the browser.
+/// The number of output chunks to buffer for the browser.
 const OUTPUT_QUEUE_SIZE: usize = 64;
-/// How long a command waits for a browser that takes no words.
+/// How long to wait for a stalled browser before discarding the output.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
-/// So many commands of one limited user run at a time. Each is a process of the manager.
+/// The maximum number of concurrent commands per restricted user. Each is a process on the manager.
 const MAX_COMMANDS_PER_USER: usize = 4;
 
-/// The names of the limited users whose commands run, once for each command.
+/// The user name of each running command that a restricted user started.
 static RUNNING: Mutex<Vec<Weak<str>>> = Mutex::new(Vec::new());
 
-/// What to do with an application.
+/// An action on an application.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Action {
-    /// Run it from its Compose file.
+    /// Deploy the Compose file.
     #[default]
     Up,
-    /// Only say what that would change.
+    /// Show what a deployment would change.
     Preview,
     /// Return to an earlier release.
     Rollback,
-    /// End its containers.
+    /// Stop the containers.
     Stop,
-    /// Run them again.
+    /// Start the stopped containers.
     Start,
-    /// Replace them, one after the other.
+    /// Replace the containers one at a time.
     Restart,
-    /// Remove it.
+    /// Remove the application.
     Down,
 }
 
-/// The application, and what it needs for the act.
+/// The body of `POST /deploy`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeployRequest {
@@ -72,12 +71,12 @@ pub struct DeployRequest {
     file: String,
     /// The release to return to.
     release: u64,
-    /// Whether its volumes are removed, too.
+    /// Whether [`Action::Down`] also removes the application's volumes.
     volumes: bool,
 }
 
 impl DeployRequest {
-    /// The command that does it.
+    /// Returns the CLI arguments for the action.
     fn args(&self) -> Vec<String> {
         let name = format!("--project-name={}", self.name);
         let release = self.release.to_string();
@@ -95,7 +94,7 @@ impl DeployRequest {
     }
 }
 
-/// Answers with the words of the command, and at the end with its exit status.
+/// Runs the command and streams its output, followed by its exit status.
 pub async fn deploy(
     State(Site { dashboard, .. }): State<Site>,
     Extension(session): Extension<Session>,
@@ -104,9 +103,9 @@ pub async fn deploy(
     check_name(&order.name).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let principal = &session.principal;
     let turn = admit(principal, &order)?;
-    // Without users, the command is a client as any other.
+    // Without users there is no identity to forward, so the command uses the regular API socket.
     let cell = principal.policy.has_users().then(|| Jail::open(&dashboard, principal)).transpose();
-    let cell = cell.map_err(failed("make a socket for the command line"))?;
+    let cell = cell.map_err(failed("failed to create a socket for the CLI"))?;
     let mut command = command(&dashboard, principal, cell.as_ref())?;
     command
         .args(order.args())
@@ -114,9 +113,12 @@ pub async fn deploy(
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(order.act == Action::Preview);
-    let mut child = command.spawn().map_err(failed("run the command line"))?;
+    let mut child = command.spawn().map_err(failed("failed to run the CLI"))?;
     if let Some(mut input) = child.stdin.take() {
-        input.write_all(order.file.as_bytes()).await.map_err(failed("tell the command line the file"))?;
+        input
+            .write_all(order.file.as_bytes())
+            .await
+            .map_err(failed("failed to send the Compose file to the CLI"))?;
     }
     let (listener, words) = mpsc::channel(OUTPUT_QUEUE_SIZE);
     gantry_task::spawn(async move {
@@ -131,12 +133,13 @@ fn failed(operation: &str) -> impl FnOnce(io::Error) -> ApiError {
     move |error| ApiError::internal(format!("{operation}: {error}"))
 }
 
-/// Notes the order, and gives a limited actor a turn. The API decides about each request of the command.
+/// Audits the request and reserves a command slot for a restricted user. The API authorizes each of the
+/// command's requests separately.
 fn admit(principal: &Principal, order: &DeployRequest) -> Result<Option<Arc<str>>, ApiError> {
     principal.audit_event.is_about(&format!("{:?}", order.act).to_lowercase(), "application", &order.name);
     if principal.is_unlimited() {
         if principal.policy.has_users() {
-            // Somebody must be able to make room on a full disk.
+            // Administrators must still be able to fix a full disk.
             drop(principal.audit_event.begin());
         }
         return Ok(None);
@@ -150,7 +153,8 @@ fn admit(principal: &Principal, order: &DeployRequest) -> Result<Option<Arc<str>
         >= MAX_COMMANDS_PER_USER
     {
         let message = format!(
-            "{name} has {MAX_COMMANDS_PER_USER} deployments under way at this panel: wait until one ends"
+            "{name} already has {MAX_COMMANDS_PER_USER} deployments in progress on this dashboard: wait \
+             for one to finish"
         );
         return Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, message));
     }
@@ -158,9 +162,10 @@ fn admit(principal: &Principal, order: &DeployRequest) -> Result<Option<Arc<str>
     Ok(Some(name))
 }
 
-/// The command line, without its command. Only who may do everything gets the host's files, programs and credentials.
+/// Builds the CLI invocation without its subcommand. Only unrestricted users get access to the host's files,
+/// executables and credentials.
 fn command(dashboard: &Dashboard, principal: &Principal, cell: Option<&Jail>) -> Result<Command, ApiError> {
-    // The file of a daemon that runs on may have been replaced.
+    // The executable on disk may have been replaced since the daemon started.
     let mut command = Command::new("/proc/self/exe");
     command.env_clear().envs(cell.map(|_| ("GANTRY_REMOTE", "1")));
     let socket = match (cell, principal.is_unlimited()) {
@@ -174,12 +179,14 @@ fn command(dashboard: &Dashboard, principal: &Principal, cell: Option<&Jail>) ->
             dashboard.api_socket.clone()
         }
     };
-    let socket = socket.ok_or_else(|| ApiError::unavailable("this needs a daemon with a unix socket"))?;
+    let socket = socket.ok_or_else(|| {
+        ApiError::unavailable("deploying from the dashboard requires the daemon to listen on a Unix socket")
+    })?;
     let dir = dashboard.run_root.join("panel");
-    std::fs::create_dir_all(&dir).map_err(failed("make a folder for the application"))?;
+    std::fs::create_dir_all(&dir).map_err(failed("failed to create the application's working directory"))?;
     command
         .arg(format!("--host=unix://{}", socket.display()))
-        // Files that the application names are looked for there, and not among those of the daemon.
+        // Resolve relative paths here instead of in the daemon's working directory.
         .current_dir(&dir)
         .env("GANTRY_TEMPORARY_PROJECT", "1")
         .env("HOME", "/root")
@@ -187,7 +194,7 @@ fn command(dashboard: &Dashboard, principal: &Principal, cell: Option<&Jail>) ->
     Ok(command)
 }
 
-/// Waits for the command. Only a look ends with the one who looks.
+/// Waits for the command to finish. Only a preview is canceled when the browser disconnects.
 async fn supervise(child: Child, operation: Action, listener: mpsc::Sender<io::Result<Bytes>>) {
     let browser = listener.clone();
     tokio::select! {
@@ -196,10 +203,10 @@ async fn supervise(child: Child, operation: Action, listener: mpsc::Sender<io::R
     }
 }
 
-/// Passes the words of the command on, and at the end its exit status.
+/// Forwards the command's output, followed by its exit status.
 ///
-/// What has begun goes on when the browser has gone, or has stopped to listen. So its words are taken to the end, because
-/// a program that can't write dies.
+/// The output is drained even if the browser disconnects or stalls, because a closed pipe would kill the
+/// command midway.
 async fn forward_output(mut child: Child, listener: mpsc::Sender<io::Result<Bytes>>) {
     let mut listener = Some(listener);
     let mut words = futures_util::stream::select(read(child.stdout.take()), read(child.stderr.take()));
@@ -212,7 +219,7 @@ async fn forward_output(mut child: Child, listener: mpsc::Sender<io::Result<Byte
     let end = child.wait().await;
     if let Some(listener) = listener {
         let status = |end: ExitStatus| Bytes::from(format!("exit status {}\n", end.code().unwrap_or(-1)));
-        // The browser may have gone just now.
+        // The browser may have just disconnected.
         drop(listener.send(end.map(status)).await);
     }
 }

@@ -1,17 +1,26 @@
-//! The panel: pages for a browser, and the way from there to the API of every node.
+//! The web dashboard: serves the frontend and proxies its requests to the API of any node.
 //!
-//! | path | answer |
-//! |---|---|
-//! | `/`, `/*.js`, … | the files of the crate `dashboard` |
-//! | `POST /session`, `DELETE /session` | log in with a link, a password or the code of a provider, log out |
-//! | `/session/providers`, `/callback` | the way to a provider of OpenID Connect, and back |
-//! | `GET /live` | what the managers know, and every change of it (WebSocket) |
-//! | `POST /deploy` | runs, stops or removes an application |
-//! | `/api/NODE/…` | the API of a node; `local` is the one that answers |
-//! | `/follow/NODE/…` | the same for answers that don't end, over a WebSocket: browsers open few other connections |
+//! [`Dashboard`] holds the node's state, [`Access`] manages login links and sessions, and [`router`] builds
+//! the routes below. The dashboard authenticates users, and the target node authorizes each proxied request.
 //!
-//! It listens on an address only if the settings name one. Otherwise `gantry dashboard` listens on the user's own machine, and
-//! its connections come through the API's socket.
+//! - `/`, `/*.js`, … (`assets`): the embedded frontend files.
+//! - `POST /session`, `DELETE /session` (`session`): login by link, password or OIDC code, and logout.
+//! - `/session/providers`, `/callback` (`session`): the OpenID Connect redirect flow.
+//! - `GET /live` (`live`): the cluster state and its changes, over a WebSocket.
+//! - `POST /deploy` (`deploy`): deploys, stops or removes an application.
+//! - `/api/NODE/…` (`api`): a node's API, where `here` means the local node.
+//! - `/follow/NODE/…` (`api`): streaming API responses over a WebSocket, because browsers limit the number of
+//!   HTTP connections.
+//!
+//! The dashboard listens on TCP only if an address is configured. Otherwise `gantry dashboard` listens on the
+//! user's machine and tunnels connections through the API socket.
+//!
+//! # Examples
+//!
+//! ```
+//! // The TCP listener is opt-in.
+//! assert!(gantry_dashboard::DashboardSettings::default().listen.is_none());
+//! ```
 
 mod access;
 mod api;
@@ -50,35 +59,35 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// How long a client may take for the head of a request.
+/// The timeout for reading request headers.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(15);
-/// Most connections from other machines at the same time.
+/// The maximum number of concurrent TCP connections.
 const MAX_CONNECTIONS: usize = 512;
-/// Most of them from one address.
+/// The maximum number of concurrent connections from one IP address.
 const MAX_CONNECTIONS_PER_ADDRESS: usize = 64;
 
-/// How a browser reaches the panel.
+/// How browsers connect to the dashboard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AccessMode {
-    /// From its own machine only.
+    /// Plain HTTP to a loopback address on the browser's machine.
     Loopback,
-    /// From elsewhere, by TLS.
+    /// HTTPS, possibly from other machines.
     Address,
 }
 
 /// The dashboard of one node.
 pub struct Dashboard {
-    /// Where it listens.
+    /// The listener and login settings.
     pub settings: DashboardSettings,
     /// The node's name.
     pub name: String,
-    /// The directory for the files of deployments.
+    /// The runtime directory, which holds temporary deployment files.
     pub run_root: PathBuf,
     /// The Unix socket of the node's API, if it has one.
     pub api_socket: Option<PathBuf>,
-    /// Takes connections to the node's API.
+    /// The channel that hands new connections to the node's API server.
     pub clients: tokio::sync::mpsc::Sender<tokio::net::UnixStream>,
-    /// The cluster.
+    /// The handle for reading the cluster state and connecting to other nodes.
     pub cluster: gantry_cluster::Cluster,
     /// Authenticates users.
     pub authorizer: Arc<gantry_auth::Authorizer>,
@@ -86,18 +95,19 @@ pub struct Dashboard {
     pub access: Access,
 }
 
-/// The panel of one node, for one way to it.
+/// The router state: the dashboard and the mode in which it is accessed.
 #[derive(Clone)]
 struct Site {
     dashboard: Arc<Dashboard>,
     way: AccessMode,
 }
 
-/// What browsers may do with the pages: nothing comes from or goes to another site. The terminal's library sets styles.
+/// The content security policy, which blocks all cross-origin traffic. The terminal library needs inline
+/// styles.
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; \
 font-src 'self' data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// All pages and ways. Requests need their [`Source`] as an extension.
+/// Builds the dashboard's router. Requests must carry their [`Source`] as an extension.
 pub fn router(dashboard: Arc<Dashboard>, way: AccessMode) -> Router {
     let site = Site { dashboard, way };
     let protected = Router::new()
@@ -118,7 +128,8 @@ pub fn router(dashboard: Arc<Dashboard>, way: AccessMode) -> Router {
         .with_state(site)
 }
 
-/// Gives a request its visit, and writes its end into the audit log. What is passed on to a node is in that node's log.
+/// Attaches an audit event to the request and logs the outcome. Proxied requests are audited by the target
+/// node.
 async fn audit_request(
     State(site): State<Site>,
     Extension(source): Extension<Source>,
@@ -136,7 +147,7 @@ async fn audit_request(
     Ok(response)
 }
 
-/// Every page and stream asks here.
+/// Requires a valid session, and attaches it to the request.
 async fn guard(
     State(site): State<Site>,
     audit_event: AuditEvent,
@@ -155,9 +166,10 @@ async fn guard(
     }
 }
 
-/// A link would carry a socket's rights out of its container, and a container has no use for a place to guess passwords.
+/// Returns the error for dashboard requests made through a scoped socket. A login link would leak the
+/// socket's permissions out of its container, and the login page would enable password guessing.
 pub fn closed_to_sockets() -> ApiError {
-    ApiError::forbidden("the panel is not reached through a scoped socket: use the API's own address")
+    ApiError::forbidden("the dashboard is not available through a scoped socket: use the API's own address")
 }
 
 async fn headers(request: Request, next: Next) -> Response {
@@ -177,7 +189,7 @@ async fn page(request: Request) -> Reply {
     let mut response = Response::new(Body::from(file.bytes));
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(file.kind));
-    // The files of one build fit together, so each is asked for again.
+    // Always revalidate, so that files from different builds are never mixed.
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     if file.is_compressed {
         headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
@@ -197,11 +209,11 @@ where
         .serve_connection(TokioIo::new(connection), TowerToHyperService::new(router))
         .with_upgrades();
     if let Err(error) = served.await {
-        tracing::debug!(%error, "a connection of the panel ended");
+        tracing::debug!(%error, "dashboard connection failed");
     }
 }
 
-/// Serves the connections of a listener. Nobody gets so many that others, or the API, have none.
+/// Accepts and serves connections, with limits that keep one peer from starving other peers or the API.
 async fn accept<L>(mut listener: L, router: Router, stop: CancellationToken)
 where
     L: axum::serve::Listener<Addr = SocketAddr>,
@@ -214,7 +226,7 @@ where
         let own = peers.entry(peer).or_insert_with(|| Arc::new(Semaphore::new(MAX_CONNECTIONS_PER_ADDRESS)));
         let places = (Arc::clone(own).try_acquire_owned(), Arc::clone(&all).try_acquire_owned());
         let (Ok(own), Ok(place)) = places else {
-            tracing::debug!(%peer, "the panel has too many connections");
+            tracing::debug!(%peer, "too many dashboard connections");
             continue;
         };
         let router = router.clone().layer(Extension(Source::Address(peer)));
@@ -225,51 +237,55 @@ where
     }
 }
 
-/// Where the panel listens, and who may log in there.
+/// The dashboard's listener and login settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DashboardSettings {
-    /// The address; `None`: it listens nowhere.
+    /// The TCP listen address, or `None` to disable the listener.
     pub listen: Option<std::net::SocketAddr>,
-    /// Its certificate, with the intermediate certificates.
+    /// The path of the TLS certificate chain.
     pub tls_cert: Option<PathBuf>,
-    /// The certificate's key.
+    /// The path of the TLS private key.
     pub tls_key: Option<PathBuf>,
-    /// File with users and bcrypt hashes of their passwords.
+    /// The path of an htpasswd file with bcrypt password hashes.
     pub htpasswd: Option<PathBuf>,
 }
 
-/// Why the panel can't be served.
+/// An error that prevents the dashboard from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum DashboardError {
-    /// Its certificate can't be used.
-    #[error("use the panel's certificate")]
+    /// The TLS certificate or key could not be loaded.
+    #[error("failed to load the dashboard's certificate")]
     Tls(#[from] TlsError),
-    /// Its users can't be read.
-    #[error("read the panel's users")]
+    /// The htpasswd file could not be read.
+    #[error("failed to read the dashboard's users")]
     Users(#[from] gantry_registry::access::HtpasswdError),
-    /// Its own key can't be read or written.
+    /// The node's signing key could not be read or created.
     #[error("{operation} {}", path.display())]
     Key {
-        /// The failed action.
+        /// The start of the error message, which names the failed operation.
         operation: &'static str,
-        /// The file.
+        /// The path of the key file.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// The address can't be used.
-    #[error("serve the panel on {address}")]
+    /// The listen address could not be bound.
+    #[error("failed to serve the dashboard on {address}")]
     Address {
-        /// The address.
+        /// The configured listen address.
         address: std::net::SocketAddr,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
 }
 
-/// Opens the address of the settings.
+/// Starts serving on the configured address, if any, until `stop` is canceled.
+///
+/// # Errors
+///
+/// Fails if the address cannot be bound or the TLS certificate cannot be loaded.
 pub async fn listen(dashboard: &Arc<Dashboard>, stop: CancellationToken) -> Result<(), DashboardError> {
     let settings = &dashboard.settings;
     let Some(address) = settings.listen else { return Ok(()) };
@@ -280,18 +296,18 @@ pub async fn listen(dashboard: &Arc<Dashboard>, stop: CancellationToken) -> Resu
             let listener = Tls::open(certificate, key)?.listen(listener).map_err(failed)?;
             gantry_task::spawn(accept(listener, router(Arc::clone(dashboard), AccessMode::Address), stop));
         }
-        // The settings allow this on loopback addresses only.
+        // Configuration validation allows plain HTTP only on loopback addresses.
         _ => drop(gantry_task::spawn(accept(
             listener,
             router(Arc::clone(dashboard), AccessMode::Loopback),
             stop,
         ))),
     }
-    tracing::info!(%address, "panel is ready");
+    tracing::info!(%address, "dashboard is ready");
     Ok(())
 }
 
-/// Who may log in with a password.
+/// Loads the htpasswd file, if one is configured.
 fn users(settings: &DashboardSettings) -> Result<Option<Users>, DashboardError> {
     Ok(settings.htpasswd.as_ref().map(Users::open).transpose()?)
 }
@@ -308,7 +324,8 @@ mod tests {
         socket.connect(to).await.unwrap()
     }
 
-    /// What the other side answers; nothing if it closes the connection.
+    /// Sends a request and returns the start of the response, or an empty string if the server closes the
+    /// connection.
     async fn ask(connection: &mut TcpStream) -> String {
         let mut answer = vec![0; 12];
         let _closed = connection.write_all(b"GET / HTTP/1.1\r\nHost: panel\r\n\r\n").await;
@@ -333,7 +350,7 @@ mod tests {
         assert_eq!(ask(&mut connect("127.0.0.2:0", address).await).await, "");
         assert_eq!(ask(&mut connect("127.0.0.3:0", address).await).await, "HTTP/1.1 200");
         greedy.clear();
-        // The places come back a moment later.
+        // Connection permits are released asynchronously.
         while ask(&mut connect("127.0.0.2:0", address).await).await.is_empty() {
             tokio::task::yield_now().await;
         }

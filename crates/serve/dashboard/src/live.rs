@@ -1,7 +1,7 @@
-//! `GET /live`: what this manager knows and the actor may read, and then every change of it, as messages of a WebSocket.
+//! `GET /live`: streams the cluster state that the user may read over a WebSocket.
 //!
-//! Each message has the objects that are new or have changed, in rows that are as short as pictures of thousands of tasks
-//! need, and the ids of those that are gone. The first one has everything.
+//! The first message is a full snapshot. Later messages contain new and changed objects, and the IDs of
+//! removed ones. Rows are compact, so that views of thousands of tasks stay cheap.
 
 use crate::Dashboard;
 use crate::access::WEBSOCKET_PROTOCOL;
@@ -27,14 +27,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_tungstenite::tungstenite::protocol::Message;
 
-/// The shortest time between two messages.
+/// The minimum interval between messages.
 const MIN_SEND_INTERVAL: Duration = Duration::from_millis(250);
-/// An unchanged picture is sent again after so many looks, so that both sides notice a dead connection.
+/// The number of idle polls after which an empty message is sent, so that both sides detect a dead
+/// connection.
 const KEEPALIVE_TICKS: u32 = 40;
-/// Labels of services by which they belong to an application.
+/// The service labels that hold the application name.
 const APPLICATION_LABELS: [&str; 2] = [LABEL_PROJECT, LABEL_STACK];
 
-/// Answers the handshake, and tells until the browser or the session is gone.
+/// Accepts the WebSocket and streams changes until the browser disconnects or the session ends.
 pub async fn live(
     State(site): State<Site>,
     axum::Extension(session): axum::Extension<Session>,
@@ -60,16 +61,16 @@ pub async fn live(
     Ok(response)
 }
 
-/// What the browser has been told.
+/// The state that was last sent to the browser.
 #[derive(Debug, Default)]
 struct SentState {
     is_begun: bool,
-    /// The object's id, and a hash of its row.
+    /// The hash of each row, by object ID.
     rows: HashMap<String, u64>,
     here: u64,
 }
 
-/// One message.
+/// A message with the changes since the previous one.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Change {
@@ -93,7 +94,7 @@ impl Change {
 }
 
 impl SentState {
-    /// Waits for a change, and returns the message about it. Each look is with the rights of that moment.
+    /// Waits for a change and returns it as JSON. Permissions are reevaluated on every poll.
     async fn next(&mut self, dashboard: &Dashboard, principal: &Principal) -> Option<String> {
         for look in 0.. {
             if std::mem::replace(&mut self.is_begun, true) {
@@ -130,7 +131,8 @@ impl SentState {
             for service in state.services().iter().filter(|service| sees_service(principal, &service.spec)) {
                 tell(service.id.as_str(), raw(&service_row(service)), &mut change.services);
             }
-            // A task that is to go is shown until it has stopped, one that has done its work as long as it counts.
+            // Show a stopping task until it has exited, and a completed task while it still counts toward its
+            // service.
             let finished = state.persistent_services().flat_map(|service| finished_tasks(&state, service));
             let finished: HashSet<&str> = finished.map(|task| task.id.as_str()).collect();
             let is_shown = |task: &&Arc<Task>| {
@@ -160,7 +162,7 @@ fn hash(row: &RawValue) -> u64 {
     hasher.finish()
 }
 
-/// The node that answers.
+/// The node that serves the dashboard.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct LocalNode<'a> {
@@ -168,19 +170,20 @@ struct LocalNode<'a> {
     #[serde(rename = "NodeID")]
     node_id: String,
     version: &'static str,
-    /// As in the header `Swarm`.
+    /// The swarm state, as in the `Swarm` response header.
     swarm: &'static str,
     #[serde(skip_serializing_if = "String::is_empty")]
     error: String,
-    /// Who is logged in, if the cluster has users.
+    /// The logged-in user, or `None` if the cluster has no users.
     #[serde(skip_serializing_if = "Option::is_none")]
     user: Option<String>,
-    /// Why there are no alerts and figures. The pages then don't ask for them, which would fill the audit log.
+    /// The reason that the user cannot see alerts and metrics. If it is set, the frontend skips those
+    /// requests, whose denials would flood the audit log.
     #[serde(skip_serializing_if = "Option::is_none")]
     no_system: Option<String>,
 }
 
-/// The right to see what is about all teams at once.
+/// Returns the operation that guards cluster-wide data.
 fn system() -> Operation<'static> {
     Operation::on_all(Verb::Read, Kind::System)
 }
@@ -212,7 +215,7 @@ struct NodeRow<'a> {
     message: &'a str,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     leader: bool,
-    /// Whether the other managers reach this one.
+    /// Whether the other managers can reach this manager.
     #[serde(skip_serializing_if = "Option::is_none")]
     reachability: Option<String>,
     #[serde(rename = "NanoCPUs")]
@@ -220,7 +223,7 @@ struct NodeRow<'a> {
     memory_bytes: i64,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     paths: &'a [gantry_model::node::PathProblem],
-    /// Where a manager serves the panel itself.
+    /// The URL of the manager's own dashboard, if it serves one.
     #[serde(rename = "Panel", skip_serializing_if = "Option::is_none")]
     dashboard: Option<String>,
 }
@@ -257,7 +260,7 @@ struct ServiceRow<'a> {
     /// Whether it is a job with runs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_runs: bool,
-    /// How many tasks it shall have, or complete; none if the nodes decide.
+    /// The desired number of replicas or completions, or `None` in global mode.
     #[serde(skip_serializing_if = "Option::is_none")]
     wanted: Option<u64>,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
@@ -315,7 +318,7 @@ fn task_row(task: &Task) -> TaskRow<'_> {
         service_id: task.service_id.as_str(),
         node_id: task.node_id.as_str(),
         slot: task.slot,
-        // A task whose container is unhealthy or stopped must not look as if it served.
+        // Show the container's condition, so that an unhealthy or stopped task does not appear to be running.
         state: match task.status.condition {
             Some(condition) if !task.status.state.is_terminal() => condition.as_str(),
             _ => task.status.state.as_str(),

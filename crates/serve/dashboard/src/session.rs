@@ -16,10 +16,10 @@ use http::{HeaderMap, header};
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// The page to which providers send browsers back.
+/// The path of the OIDC redirect URI.
 pub const CALLBACK: &str = "callback";
 
-/// Body of `POST /session`: a link's token, a user with a password, or the return from a provider.
+/// The body of `POST /session`: a link token, a user and password, or an OIDC callback.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct LoginRequest {
@@ -29,7 +29,7 @@ pub struct LoginRequest {
     r#return: Option<LoginCallback>,
 }
 
-/// Gives a session for a key.
+/// Exchanges credentials for a session.
 pub async fn enter(
     State(site): State<Site>,
     audit_event: AuditEvent,
@@ -45,12 +45,13 @@ pub async fn enter(
     stream::json(&serde_json::json!({ "Session": session }))
 }
 
-/// `GET /session/providers`: the names for the buttons of the log-in page.
+/// Handles `GET /session/providers`, which lists the providers for the login page.
 pub async fn list(State(site): State<Site>) -> Reply {
     stream::json(&providers::names(&*gantry_auth::policy(&site.dashboard.authorizer)?))
 }
 
-/// `POST /session/providers/NAME`: begins a log-in, from which the browser comes back to the address at which it is now.
+/// Handles `POST /session/providers/NAME`, which starts an OIDC login that redirects back to the browser's
+/// current host.
 pub async fn begin(State(site): State<Site>, Path(name): Path<String>, headers: HeaderMap) -> Reply {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let scheme = if site.way == AccessMode::Address { "https" } else { "http" };
@@ -60,18 +61,18 @@ pub async fn begin(State(site): State<Site>, Path(name): Path<String>, headers: 
     )
 }
 
-/// Ends the session of the request.
+/// Logs out by revoking the request's session.
 pub async fn leave(State(site): State<Site>, Extension(session): Extension<Session>) -> Reply {
     let dashboard = &site.dashboard;
     session.principal.audit_event.is_about("logout", "panel", "");
     if gantry_auth::has_users(&dashboard.authorizer) {
-        // A full disk must not keep a session open.
+        // Ignore audit failures, so that a full disk cannot prevent a logout.
         drop(session.principal.audit_event.begin());
     }
     match (session.signed, &session.principal.identity) {
         (Some(signed), _) => {
             dashboard.access.end(&signed.id, signed.until);
-            // Its key is good at the other managers, too.
+            // The token is also valid on the other managers.
             let own = dashboard.cluster.info().node_id;
             let nodes = dashboard.cluster.known_nodes().into_iter();
             for node in nodes.filter(|node| node.manager_status.is_some() && node.id != own) {

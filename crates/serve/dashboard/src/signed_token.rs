@@ -1,11 +1,11 @@
-//! Signed texts: links, and the sessions for which the cluster has no record.
+//! HMAC-signed tokens for login links and for sessions that are not stored in the cluster.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use gantry_http_server::ApiError;
 use ring::hmac;
 
-/// What a signed text is for.
+/// The intended use of a signed token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     Link,
@@ -21,21 +21,23 @@ impl Purpose {
     }
 }
 
-/// For whom a signed text stands.
+/// The identity that a signed token represents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Holder {
     /// Root on a node.
     Root,
-    /// Somebody who is root only while the cluster has no users: a name of the htpasswd file, or none for a link.
+    /// A client that is root only while the cluster has no users. Holds the htpasswd user name, or is empty
+    /// for a link.
     Anybody(String),
-    /// The bearer of the token with this id. The text has the token's rights, and ends with it.
+    /// The bearer of the API token with this ID. The signed token has the same permissions and is revoked
+    /// with it.
     Token(String),
-    /// A user of the cluster. Its link gives a session with a record.
+    /// A cluster user. Redeeming such a link creates a stored session.
     User(String),
 }
 
 impl Holder {
-    /// No name in an htpasswd file has a colon.
+    /// Encodes the holder. The encoding is unambiguous because htpasswd names cannot contain a colon.
     fn text(&self) -> String {
         match self {
             Self::Root => "root:".to_owned(),
@@ -56,18 +58,18 @@ impl Holder {
     }
 }
 
-/// What a signed text says.
+/// The verified contents of a signed token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedToken {
-    /// Its random name.
+    /// A random ID, used for revocation.
     pub id: String,
-    /// Its end, in seconds since 1970.
+    /// The expiry time in Unix seconds.
     pub until: i64,
-    /// Whose it is.
+    /// The identity that the token represents.
     pub holder: Holder,
 }
 
-/// `PURPOSE.UNTIL.ID.HOLDER.SIGNATURE`
+/// Creates a token of the form `PURPOSE.UNTIL.ID.HOLDER.SIGNATURE`.
 pub fn sign(key: &hmac::Key, purpose: Purpose, until: i64, holder: &Holder) -> Result<String, ApiError> {
     let id = BASE64.encode(gantry_auth::credentials::random::<16>()?);
     let text = format!("{}.{until}.{id}.{}", purpose.word(), BASE64.encode(holder.text()));
@@ -75,7 +77,7 @@ pub fn sign(key: &hmac::Key, purpose: Purpose, until: i64, holder: &Holder) -> R
     Ok(format!("{text}.{}", BASE64.encode(signature)))
 }
 
-/// What a signed text says, if it is good now.
+/// Parses a token. Returns `None` if it is forged, expired or meant for another purpose.
 pub fn verify(key: &hmac::Key, purpose: Purpose, text: &str, now: i64) -> Option<SignedToken> {
     let (signed, signature) = text.rsplit_once('.')?;
     hmac::verify(key, signed.as_bytes(), &BASE64.decode(signature).ok()?).ok()?;

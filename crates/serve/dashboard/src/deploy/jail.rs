@@ -1,7 +1,8 @@
-//! The cell: a folder whose only file is a socket that leads to the API as one actor.
+//! A chroot jail whose only file is an API socket that is authenticated as one principal.
 //!
-//! A Compose file can name files, programs and repositories in many places, and each release of Compose adds some. So nobody lists
-//! them. The command line of a limited actor has the cell as its root folder, and finds nothing there.
+//! Compose files can reference files, executables and repositories in many places, and each Compose release
+//! adds more. Instead of maintaining a denylist, a restricted user's CLI runs in an otherwise empty root
+//! directory.
 
 use crate::Dashboard;
 use crate::api;
@@ -16,23 +17,23 @@ use tempfile::TempDir;
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::task::AbortOnDropHandle;
 
-/// The socket's name in the cell.
+/// The socket's file name in the jail.
 pub const SOCKET: &str = "api.sock";
 
-/// A cell, until it is dropped.
+/// A jail directory and its socket server, both cleaned up on drop.
 pub struct Jail {
     dir: TempDir,
     _server: AbortOnDropHandle<()>,
 }
 
 impl Jail {
-    /// Makes the folder, and serves its socket.
+    /// Creates the directory and starts serving its socket.
     pub fn open(dashboard: &Arc<Dashboard>, principal: &Principal) -> io::Result<Self> {
         let private = Permissions::from_mode(0o700);
         let dir =
             tempfile::Builder::new().prefix("cell").permissions(private).tempdir_in(&dashboard.run_root)?;
         let listener = UnixListener::bind(dir.path().join(SOCKET))?;
-        // Without capabilities, even its owner can't write there.
+        // Without capabilities, even the owner cannot write to the directory.
         std::fs::set_permissions(dir.path(), Permissions::from_mode(0o500))?;
         let (dashboard, principal) = (Arc::clone(dashboard), principal.clone());
         let server = gantry_task::spawn(async move {
@@ -43,20 +44,25 @@ impl Jail {
         Ok(Self { dir, _server: AbortOnDropHandle::new(server) })
     }
 
-    /// The folder.
+    /// Returns the jail's root directory.
     pub fn path(&self) -> &Path {
         self.dir.path()
     }
 }
 
 async fn carry(dashboard: Arc<Dashboard>, principal: Principal, mut client: UnixStream) {
-    // The command line says so if its connection ends.
+    // The CLI reports a closed connection itself.
     if let Ok(mut node) = api::connect_as(&dashboard, api::LOCAL_NODE, &principal).await {
         drop(tokio::io::copy_bidirectional(&mut client, &mut node).await);
     }
 }
 
-/// Makes the current folder the root of this process, and gives up all capabilities. The process must have one thread.
+/// Chroots into the current directory and drops all capabilities. The process must be single-threaded.
+///
+/// # Errors
+///
+/// Fails if the process lacks `CAP_SYS_CHROOT`, or the kernel rejects setting `no_new_privs` or dropping the
+/// capabilities.
 pub fn confine() -> io::Result<()> {
     rustix::process::chroot(".")?;
     rustix::process::chdir("/")?;
