@@ -1,4 +1,4 @@
-//! A connection that somebody else can cut, whichever task has it by then.
+//! Connections that can be aborted from outside the task that owns them.
 
 use crate::peer::{Client, Peer};
 use futures_util::task::AtomicWaker;
@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// What cuts a connection. Handlers find it among the request's extensions.
+/// A handle that aborts a connection. Available to handlers as a request extension.
 #[derive(Debug, Clone, Default)]
 pub struct AbortHandle(Arc<Shared>);
 
@@ -22,17 +22,19 @@ struct Shared {
     reader: AtomicWaker,
     writer: AtomicWaker,
     is_watched: AtomicBool,
-    /// The socket of a watched connection. A session whose program is silent neither reads nor writes.
+    /// A watched connection's socket. It is shut down directly, because an idle session neither reads nor
+    /// writes.
     socket: OnceLock<Option<OwnedFd>>,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-/// A cord that is lost with the end of its connection, and with the next request on it.
+/// An abort handle that expires when the connection closes or starts its next request.
 #[derive(Debug)]
 pub struct WeakAbortHandle(Weak<Shared>, u64);
 
 impl AbortHandle {
-    /// The cord of a new connection. A client that is not trusted needs one of the places for as long as that lasts.
+    /// Creates the handle for a new connection. An untrusted client holds a permit from `places` while
+    /// connected. Returns `None` if no permit is available.
     pub fn for_client(client: &Client, places: &Arc<Semaphore>) -> Option<Self> {
         let is_counted = matches!(client, Client::Scoped(..))
             || matches!(client, Client::Tls(chain, _) if chain.is_empty());
@@ -40,7 +42,7 @@ impl AbortHandle {
         Some(Self(Arc::new(Shared { _permit: place, ..Shared::default() })))
     }
 
-    /// Lets all reads and writes fail.
+    /// Makes all pending and future reads and writes fail.
     pub fn abort(&self) {
         self.0.is_cut.store(true, Ordering::SeqCst);
         self.0.reader.wake();
@@ -50,19 +52,19 @@ impl AbortHandle {
         }
     }
 
-    /// Gives a new request the cord.
+    /// Attaches the handle to a new request, which expires the weak handles of earlier requests.
     pub fn mark<B>(&self, request: &mut http::Request<B>) {
         self.0.requests.fetch_add(1, Ordering::Relaxed);
         request.extensions_mut().insert(self.clone());
     }
 
-    /// The cord, for as long as the present request lasts.
+    /// Returns a weak handle that is valid for the current request.
     pub fn for_this_request(&self) -> WeakAbortHandle {
         self.0.is_watched.store(true, Ordering::Relaxed);
         WeakAbortHandle(Arc::downgrade(&self.0), self.0.requests.load(Ordering::Relaxed))
     }
 
-    /// Ties the cord to a connection.
+    /// Wraps a connection so that this handle can abort it.
     pub(crate) fn wrap<C>(&self, inner: C) -> Abortable<C> {
         Abortable { handle: self.clone(), inner }
     }
@@ -78,13 +80,13 @@ impl AbortHandle {
 }
 
 impl WeakAbortHandle {
-    /// The cord, unless it is lost.
+    /// Returns the abort handle, or `None` if it has expired.
     pub fn upgrade(&self) -> Option<AbortHandle> {
         self.0.upgrade().filter(|shared| shared.requests.load(Ordering::Relaxed) == self.1).map(AbortHandle)
     }
 }
 
-/// A connection with its cord.
+/// A connection that an [`AbortHandle`] can abort.
 #[derive(Debug)]
 pub(crate) struct Abortable<C> {
     handle: AbortHandle,

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 
-/// The longest JSON body. A service with the largest secret takes less than 1 MiB.
+/// The maximum JSON body size in bytes. A service with the largest secret takes less than 1 MiB.
 const MAX_JSON_SIZE: usize = 8 << 20;
 
 /// A JSON body. A missing body gives the type's default value.
@@ -36,7 +36,7 @@ impl<S: Sync, T: DeserializeOwned + Default> FromRequest<S> for Json<T> {
     }
 }
 
-/// A JSON body of a client that nobody knows yet. It is short, and comes soon.
+/// A JSON body from an unauthenticated client, limited to 32 KiB and 15 seconds.
 #[derive(Debug)]
 pub struct SmallJson<T>(pub T);
 
@@ -51,8 +51,7 @@ impl<S: Sync, T: DeserializeOwned + Default> FromRequest<S> for SmallJson<T> {
     }
 }
 
-/// A JSON body, and a warning for each field that is ignored. It is for requests whose answer has a place for
-/// warnings.
+/// A JSON body and a warning for each ignored field, for endpoints whose response can include warnings.
 #[derive(Debug)]
 pub struct JsonWithWarnings<T>(pub T, pub Vec<String>);
 
@@ -98,7 +97,11 @@ fn invalid(error: gantry_model::json::Error) -> ApiError {
     ApiError::bad_request(format!("invalid JSON: {error}"))
 }
 
-/// Parses JSON like Docker's daemon. Errors say where the text is wrong.
+/// Parses JSON with the same rules as the Docker daemon.
+///
+/// # Errors
+///
+/// Returns 400 with the error's location if the input is malformed or does not match `T`.
 pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
     gantry_model::json::from_slice(bytes).map_err(invalid)
 }
@@ -110,11 +113,11 @@ async fn read(body: Body) -> Result<Bytes, ApiError> {
             let message = format!("request body is longer than {MAX_JSON_SIZE} bytes");
             Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, message))
         }
-        Err(error) => Err(ApiError::bad_request(format!("read the request body: {error}"))),
+        Err(error) => Err(ApiError::bad_request(format!("failed to read the request body: {error}"))),
     }
 }
 
-/// Docker accepts JSON only with the right content type.
+/// Rejects a content type other than JSON, as Docker does. A missing content type is accepted.
 fn check_type(headers: &HeaderMap) -> Result<(), ApiError> {
     let Some(value) = headers.get(header::CONTENT_TYPE) else { return Ok(()) };
     let text = value.to_str().unwrap_or("");
@@ -128,19 +131,19 @@ fn check_type(headers: &HeaderMap) -> Result<(), ApiError> {
     }
 }
 
-/// A body as a reader, for archives of any size.
+/// Adapts a body to `AsyncRead` without a size limit, for archives.
 pub fn reader(body: Body) -> impl AsyncRead + Send + Unpin + use<> {
     let stream = TryStreamExt::map_err(body.into_data_stream(), io::Error::other);
     tokio_util::io::StreamReader::new(Box::pin(stream))
 }
 
-/// How much is read at once, …
+/// The size in bytes of each read-ahead chunk.
 const CHUNK_SIZE: usize = 256 * 1024;
-/// … and how many pieces ahead of the one that is used.
+/// The maximum number of buffered chunks.
 const READ_AHEAD_CHUNKS: usize = 8;
 
-/// A reader for code that blocks. It reads ahead, so that both sides work at the same time. To wait for each piece would take
-/// a third of the time in which a large archive is unpacked.
+/// Adapts an async reader for blocking code. A background task reads ahead, because waiting for each chunk
+/// would account for a third of the time to unpack a large archive.
 pub fn blocking<S: AsyncRead + Send + Unpin + 'static>(mut source: S) -> impl Read + Send + use<S> {
     let (pieces, incoming) = mpsc::channel(READ_AHEAD_CHUNKS);
     gantry_task::spawn(async move {
@@ -148,7 +151,7 @@ pub fn blocking<S: AsyncRead + Send + Unpin + 'static>(mut source: S) -> impl Re
             let mut piece = Vec::with_capacity(CHUNK_SIZE);
             let result = (&mut source).take(CHUNK_SIZE as u64).read_to_end(&mut piece).await;
             let is_last = result.is_err() || piece.is_empty();
-            // What came before an error is used, too.
+            // Deliver the data that was read before an error.
             if !piece.is_empty() && pieces.send(Ok(Bytes::from(piece))).await.is_err() {
                 return;
             }

@@ -1,4 +1,4 @@
-//! HTTP errors: this file alone decides which status each kind of error of the lower crates gets.
+//! API errors. This is the only module that maps the errors of lower crates to HTTP status codes.
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
@@ -13,7 +13,7 @@ use http::{HeaderValue, StatusCode, header};
 /// The result of a handler.
 pub type Reply = Result<Response, ApiError>;
 
-/// The refusal of a request.
+/// An error that is returned to the client as a JSON response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiError {
     /// The HTTP status.
@@ -28,7 +28,7 @@ pub struct ApiError {
 }
 
 impl ApiError {
-    /// An error with any status.
+    /// Creates an error with the given status.
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
         Self {
             status,
@@ -44,63 +44,64 @@ impl ApiError {
         Self { message: format!("{prefix}{}", self.message), prefix_len: prefix.len(), ..self }
     }
 
-    /// The message without the prefix from [`Self::unauthorized`], [`Self::denied`] or [`Self::about`].
+    /// Returns the message without the prefix from [`Self::unauthorized`], [`Self::denied`] or
+    /// [`Self::about`].
     pub fn reason(&self) -> &str {
         self.message.get(self.prefix_len..).unwrap_or(&self.message)
     }
 
-    /// Says which of the request's objects was refused.
+    /// Attributes the error to one of the request's objects, and prefixes the message with it.
     pub fn about(self, kind: ObjectKind, name: String) -> Self {
         let error = self.with_prefix(&format!("{} {name}", kind.as_str()));
         Self { object: Some(Box::new((kind, name))), ..error }
     }
 
-    /// Adds the kind for clients.
+    /// Sets the machine-readable error kind.
     pub fn of_kind(self, kind: Option<ErrorKind>) -> Self {
         Self { kind, ..self }
     }
 
-    /// Status 400.
+    /// Creates a `400 Bad Request` error.
     pub fn bad_request(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
 
-    /// Status 401.
+    /// Creates a `401 Unauthorized` error with the prefix "authentication required".
     pub fn unauthorized(reason: impl std::fmt::Display) -> Self {
         Self::new(StatusCode::UNAUTHORIZED, reason.to_string()).with_prefix("authentication required")
     }
 
-    /// Status 403, because the client lacks a permission.
+    /// Creates a `403 Forbidden` error with the prefix "permission denied".
     pub fn denied(reason: impl Into<String>) -> Self {
         Self::forbidden(reason).with_prefix("permission denied")
     }
 
-    /// Status 404.
+    /// Creates a `404 Not Found` error.
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, message)
     }
 
-    /// Status 403.
+    /// Creates a `403 Forbidden` error.
     pub fn forbidden(message: impl Into<String>) -> Self {
         Self::new(StatusCode::FORBIDDEN, message)
     }
 
-    /// Status 409.
+    /// Creates a `409 Conflict` error.
     pub fn conflict(message: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, message)
     }
 
-    /// Status 500.
+    /// Creates a `500 Internal Server Error`.
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
     }
 
-    /// Status 501.
+    /// Creates a `501 Not Implemented` error.
     pub fn not_implemented(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_IMPLEMENTED, message)
     }
 
-    /// Status 503.
+    /// Creates a `503 Service Unavailable` error.
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
@@ -116,7 +117,7 @@ impl std::fmt::Display for ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        // An answer with status 304 cannot have a body.
+        // A 304 response cannot have a body.
         if self.status == StatusCode::NOT_MODIFIED {
             let mut response = Response::new(Body::empty());
             *response.status_mut() = self.status;
@@ -169,7 +170,7 @@ impl From<gantry_images::Error> for ApiError {
             Kind::NotFound => StatusCode::NOT_FOUND,
             Kind::Conflict => StatusCode::CONFLICT,
             Kind::Invalid => StatusCode::BAD_REQUEST,
-            // The 401 of a registry must not look like a 401 of this API.
+            // A 401 from a registry must not be mistaken for a 401 from this API.
             Kind::Unauthorized | Kind::Unavailable | Kind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, chain(&error))

@@ -1,14 +1,13 @@
-//! Reads the first request head of a connection without losing a byte, because hyper cannot hijack with
-//! `200 OK`.
+//! Peeks at a connection's first request to detect hijacks with `200 OK`, which hyper does not support.
 
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// The longest head. hyper has the same limit.
+/// The maximum size in bytes of the request line and headers. hyper has the same limit.
 const MAX_HEAD_SIZE: usize = 64 << 10;
 
-/// The beginning of a connection.
+/// The classification of a connection's first request.
 #[derive(Debug)]
 pub enum Peeked {
     /// A request for hyper, with the bytes that were already read.
@@ -19,20 +18,21 @@ pub enum Peeked {
     Closed,
 }
 
-/// A parsed head, and the bytes after it.
+/// A parsed request line and headers, with any data that followed them.
 #[derive(Debug)]
 pub struct Head {
-    /// Method.
+    /// The request method.
     pub method: Method,
     /// Path and query parameters.
     pub uri: Uri,
-    /// Headers.
+    /// The request headers.
     pub headers: HeaderMap,
-    /// The bytes after the head.
+    /// The bytes that were read past the end of the headers.
     pub rest: Bytes,
 }
 
-/// Reads up to the end of the first head. hyper gets everything unclear, because it can refuse it properly.
+/// Reads enough of the first request to classify it. Malformed requests are left to hyper, which rejects them
+/// properly.
 pub async fn peek(stream: &mut (impl AsyncRead + Unpin)) -> std::io::Result<Peeked> {
     let mut buffer = BytesMut::with_capacity(4096);
     loop {
@@ -45,8 +45,8 @@ pub async fn peek(stream: &mut (impl AsyncRead + Unpin)) -> std::io::Result<Peek
             Target::Unfinished => return Ok(Peeked::Ordinary(buffer.freeze())),
             Target::Encoded(bytes) => buffer = bytes,
         }
-        // Only POST requests can be such a hijack (attach/ws is always an upgrade). All others are passed on
-        // at once.
+        // Only a POST can be a raw hijack (attach/ws is always an upgrade), so hand other methods to hyper
+        // immediately.
         let probe = &buffer[..buffer.len().min(5)];
         if !b"POST ".starts_with(probe) && probe != b"POST " {
             return Ok(Peeked::Ordinary(buffer.freeze()));
@@ -62,18 +62,18 @@ pub async fn peek(stream: &mut (impl AsyncRead + Unpin)) -> std::io::Result<Peek
     }
 }
 
-/// The state of a request's target.
+/// The result of checking a request target for unescaped characters.
 enum Target {
-    /// It needs no change, or this is not a request.
+    /// The target needs no escaping, or the input is not an HTTP request.
     Fine,
-    /// The line is not complete yet.
+    /// The request line is incomplete.
     Unfinished,
-    /// The bytes, with a target that hyper accepts.
+    /// The input with its target percent-encoded.
     Encoded(BytesMut),
 }
 
-/// People use curl with `?filters={"status":["running"]}`, and Docker accepts it. So characters that must be
-/// encoded in a query are encoded here.
+/// Percent-encodes the query characters that hyper rejects. Docker accepts queries such as
+/// `?filters={"status":["running"]}`, which curl users rely on.
 fn target(bytes: &[u8]) -> Target {
     let method = bytes.iter().take_while(|byte| byte.is_ascii_uppercase()).count();
     if !(1..=16).contains(&method) || !bytes[method..].starts_with(b" /") {

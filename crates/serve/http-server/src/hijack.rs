@@ -1,10 +1,12 @@
-//! Hijacking: a request that turns its connection into the stdio of a process.
+//! Connection hijacking, which turns an HTTP connection into a process's stdio.
 //!
-//! There are three cases. A client that sends `Upgrade: tcp` gets `101 Switching Protocols` from hyper. A
-//! client without that header gets `200 OK` and then the raw stream, which hyper cannot do. So the server
-//! reads the head of such a request itself (see `server::raw`), and the request carries a sender for the
-//! session. If such a request comes later, on a connection that hyper already handles, the bodies of request
-//! and answer carry the streams.
+//! There are three cases:
+//!
+//! - A client that sends `Upgrade: tcp` gets `101 Switching Protocols` from hyper.
+//! - A client without that header gets `200 OK` followed by the raw stream. hyper cannot do this, so the
+//!   `raw` module serves the request and receives the session through a [`RawSlot`].
+//! - If such a request arrives on a connection that hyper already owns, the request and response bodies carry
+//!   the streams.
 
 use crate::abortable::Abortable;
 use crate::linger::Lingering;
@@ -31,24 +33,24 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::sync::oneshot;
 
-/// How the connection of this request can be taken over.
+/// The way in which a request's connection can be hijacked.
 #[derive(Debug)]
 pub enum Hijack {
-    /// With `101 Switching Protocols`, to the protocol that the client named.
+    /// Upgrade with `101 Switching Protocols` to the protocol that the client requested.
     Upgrade(OnUpgrade, HeaderValue),
-    /// With `200 OK`, on a connection that the server itself reads.
+    /// Respond with `200 OK` on a connection that bypasses hyper.
     Raw(RawSlot),
-    /// Not at all. The bodies carry the streams.
+    /// Hijacking is not possible, so the request and response bodies carry the streams.
     Plain,
 }
 
-/// The place where a handler puts its session for the server. It is shared because request extensions must be
-/// `Clone`.
+/// A one-shot slot through which a handler passes its session to the server. It is shared because request
+/// extensions must be `Clone`.
 #[derive(Debug, Clone)]
 pub struct RawSlot(Arc<Mutex<Option<oneshot::Sender<Session>>>>);
 
 impl RawSlot {
-    /// A slot and its receiver.
+    /// Creates a slot and its receiver.
     pub fn new() -> (Self, oneshot::Receiver<Session>) {
         let (sender, receiver) = oneshot::channel();
         (Self(Arc::new(Mutex::new(Some(sender)))), receiver)
@@ -57,7 +59,7 @@ impl RawSlot {
     fn fill(&self, session: Session) {
         let sender = self.0.lock().take();
         if let Some(sender) = sender {
-            // If the client is gone, so is the receiver. Dropping the session detaches.
+            // The send fails if the client has disconnected. Dropping the session then detaches it.
             let _ = sender.send(session);
         }
     }
@@ -79,8 +81,14 @@ impl<S: Sync> FromRequestParts<S> for Hijack {
 }
 
 impl Hijack {
-    /// Answers, and gives the connection to the attachment. `typed` means that the client knows the content
-    /// type of framed output (API 1.42). If the connection cannot be taken over, `body` is the input.
+    /// Builds the response and connects the client to `attachment`.
+    ///
+    /// `typed` indicates that the client supports the multiplexed content type (API 1.42). If the connection
+    /// cannot be hijacked, `body` provides stdin.
+    ///
+    /// # Errors
+    ///
+    /// Never fails. The result type lets handlers return it directly.
     pub fn respond(self, attachment: Attachment, at_end: InputEnd, typed: bool, body: Body) -> Reply {
         let session = Session { attachment, at_end };
         let content_type = if session.attachment.tty || !typed { RAW } else { MULTIPLEXED };
@@ -102,8 +110,11 @@ impl Hijack {
         Ok(answer(status, body, content_type))
     }
 
-    /// Answers with `101 Switching Protocols`, and gives the connection to `serve`. The client must have asked for this
-    /// protocol.
+    /// Responds with `101 Switching Protocols` and passes the connection to `serve`.
+    ///
+    /// # Errors
+    ///
+    /// Returns 400 if the client did not request an upgrade to `protocol`.
     pub fn upgrade<W>(
         self,
         protocol: &str,
@@ -114,18 +125,20 @@ impl Hijack {
     {
         let Self::Upgrade(upgrade, wanted) = self else {
             return Err(ApiError::bad_request(format!(
-                "no upgrade was asked for: this endpoint needs the header `Upgrade: {protocol}`"
+                "no upgrade was requested: this endpoint requires the header `Upgrade: {protocol}`"
             )));
         };
         if !wanted.as_bytes().eq_ignore_ascii_case(protocol.as_bytes()) {
             return Err(ApiError::bad_request(format!(
-                "this upgrade is not supported: the endpoint speaks {protocol} only"
+                "this upgrade is not supported: the endpoint only accepts {protocol}"
             )));
         }
         gantry_task::spawn(async move {
             match upgrade.await {
                 Ok(connection) => serve(TokioIo::new(connection)).await,
-                Err(error) => tracing::debug!(%error, "client went before its connection was upgraded"),
+                Err(error) => {
+                    tracing::debug!(%error, "client disconnected before the connection was upgraded")
+                }
             }
             gantry_task::idle::work_ended();
         });
@@ -137,8 +150,12 @@ impl Hijack {
         Ok(response)
     }
 
-    /// Answers a WebSocket handshake. The payloads of its frames carry the streams, without Docker's own
-    /// framing.
+    /// Completes a WebSocket handshake and relays the attachment's streams without Docker's multiplexing
+    /// headers.
+    ///
+    /// # Errors
+    ///
+    /// Returns 400 if the request is not a connection upgrade.
     pub fn respond_websocket(
         self,
         handshake: &websocket::Handshake,
@@ -148,7 +165,11 @@ impl Hijack {
         self.respond_websocket_then(handshake, attachment, at_end, async {})
     }
 
-    /// The same, with something that is done when the client has gone.
+    /// Like [`Self::respond_websocket`], but runs `then` after the session ends.
+    ///
+    /// # Errors
+    ///
+    /// Returns 400 if the request is not a connection upgrade.
     pub fn respond_websocket_then(
         self,
         handshake: &websocket::Handshake,
@@ -190,16 +211,16 @@ fn answer(status: StatusCode, body: Body, content_type: &'static str) -> Respons
     response
 }
 
-/// What happens at the end of a client's input.
+/// The action to take when the client's input reaches EOF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InputEnd {
-    /// The process's input ends. Its output continues.
+    /// Close the process's stdin and keep streaming its output.
     Close,
-    /// The client detaches, so that others may attach and write later.
+    /// Detach and leave stdin open for other clients.
     Detach,
 }
 
-/// A process's stdio for a client.
+/// A client's attachment to a process's stdio.
 #[derive(Debug)]
 pub struct Session {
     attachment: Attachment,
@@ -219,7 +240,7 @@ impl Session {
                     Err(connection) => self.run_on(TokioIo::new(connection), wire).await,
                 }
             }
-            Err(error) => tracing::debug!(%error, "client went before its connection was upgraded"),
+            Err(error) => tracing::debug!(%error, "client disconnected before the connection was upgraded"),
         }
         gantry_task::idle::work_ended();
     }
@@ -234,8 +255,8 @@ impl Session {
         }
     }
 
-    /// Copies bytes in both directions until the output ends or the client is gone. If the client closes only
-    /// its sending side, only the input ends.
+    /// Relays data in both directions until the output ends or the client disconnects. [`InputEnd`]
+    /// determines the effect of a half-close.
     pub async fn run(self, connection: impl AsyncRead + AsyncWrite + Unpin + Send) {
         let Attachment { tty, input, mut output } = self.attachment;
         let (mut reader, mut writer) = tokio::io::split(connection);
@@ -273,7 +294,7 @@ impl Session {
             tokio::select! {
                 result = &mut send => {
                     if let Err(error) = result {
-                        tracing::debug!(%error, "attached client is gone");
+                        tracing::debug!(%error, "attached client disconnected");
                     }
                     return;
                 }
@@ -294,7 +315,7 @@ impl Session {
         if let Some(mut input) = input {
             gantry_task::spawn(async move {
                 let mut body = crate::body::reader(body);
-                // Either side may disappear at any time. The output reports how the session ends.
+                // Either side may disconnect at any time. The output stream reports how the session ended.
                 let _ = tokio::io::copy(&mut body, &mut input).await;
                 if at_end == InputEnd::Close {
                     let _ = input.shutdown().await;
@@ -308,8 +329,8 @@ impl Session {
     }
 }
 
-/// A frame as it is sent: raw for a terminal, otherwise with its header. A failure becomes a message on
-/// stderr.
+/// Encodes output for the wire: raw for a TTY, and with a multiplexing header otherwise. Errors are sent as
+/// text on the system error stream.
 fn encode(tty: bool, frame: gantry_engine::Result<Frame>) -> Bytes {
     match frame {
         Ok(frame) if tty => frame.bytes,
@@ -321,7 +342,7 @@ fn encode(tty: bool, frame: gantry_engine::Result<Frame>) -> Bytes {
     }
 }
 
-/// The stream's number in Docker's framing.
+/// Maps an output stream to its ID in Docker's multiplexing protocol.
 pub fn std_of(stream: StdStream) -> Std {
     match stream {
         StdStream::Stdout => Std::Stdout,
@@ -329,7 +350,7 @@ pub fn std_of(stream: StdStream) -> Std {
     }
 }
 
-/// One frame with its header.
+/// Encodes `payload` as a multiplexed stream frame.
 pub fn frame_of(stream: Std, payload: &[u8]) -> Bytes {
     Bytes::from(stdcopy::frame(stream, payload))
 }

@@ -1,9 +1,21 @@
-//! The HTTP server of the daemon's API, without its handlers.
+//! The HTTP server for the daemon's API, without its handlers.
 //!
-//! [`serve`] accepts connections from a [`listen::Listener`] and passes each request to an axum router, with the
-//! [`peer::Client`] as an extension. It adds what Docker's clients need beyond HTTP: the version prefix of paths, and
-//! connections that are hijacked after `200 OK`. The other modules are for handlers: [`ApiError`], request bodies,
-//! streamed responses and WebSockets.
+//! [`serve`] accepts connections from a [`listen::Listener`] and passes each request to an axum router, with
+//! the [`peer::Client`] as an extension. It also implements Docker's additions to HTTP: the API version
+//! prefix, and connection hijacking after `200 OK`. The API is never served over TCP without TLS.
+//!
+//! Handlers use [`ApiError`] for errors, [`body`] and [`RequestContext`] to read requests, [`stream`] and
+//! [`progress`] to build responses, and [`hijack`] and [`websocket`] for interactive sessions.
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_http_server::ApiError;
+//!
+//! let error = ApiError::denied("ada may not delete volume db");
+//! assert_eq!(error.status.as_u16(), 403);
+//! assert_eq!(error.message, "permission denied: ada may not delete volume db");
+//! ```
 
 pub mod abortable;
 pub mod body;

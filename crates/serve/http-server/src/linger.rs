@@ -1,9 +1,9 @@
-//! A stream that lingers: after the last answer it still reads what the client sends, so that the client
-//! reads the answer.
+//! Lingering close: drains the client's data after the last response, so that the client gets to read that
+//! response.
 //!
-//! An error response may be sent while the client is still uploading an archive. If the connection were
-//! closed at once, the client's next write would fail. Many clients (Go's among them) then report the broken
-//! pipe instead of the answer (RFC 9112, section 9.6).
+//! An error response may be sent while the client is still uploading an archive. Closing immediately would
+//! fail the client's next write, and many clients, including Go's, would report a broken pipe instead of the
+//! response (RFC 9112, section 9.6).
 
 use std::future::Future;
 use std::io;
@@ -17,11 +17,11 @@ use tokio::time::{Instant, Sleep, sleep};
 const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The stream is closed after this time, even if the client still sends.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many bytes are discarded at a time. The buffer is on the stack, because every connection ends here,
-/// and most have nothing left.
+/// The size in bytes of the drain buffer. It lives on the stack, because every connection is drained and most
+/// have no data left.
 const DISCARD_BUFFER_SIZE: usize = 8 << 10;
 
-/// The wrapper. Only its shutdown differs from that of the inner stream.
+/// A stream wrapper that drains incoming data on shutdown.
 #[derive(Debug)]
 pub struct Lingering<C> {
     stream: C,
@@ -40,24 +40,24 @@ impl<C> Lingering<C> {
         Self { stream, timers: None }
     }
 
-    /// The inner stream, which does not linger.
+    /// Unwraps the stream, which disables the lingering close.
     pub fn into_inner(self) -> C {
         self.stream
     }
 }
 
 impl<C: AsyncRead + Unpin> Lingering<C> {
-    /// Ready when the client has closed its side, or its time is over.
+    /// Discards input until the client closes its side or a timeout expires.
     fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut piece = [0u8; DISCARD_BUFFER_SIZE];
         loop {
             let mut buffer = ReadBuf::new(&mut piece);
             let read = Pin::new(&mut self.stream).poll_read(cx, &mut buffer);
             if matches!(&read, Poll::Ready(result) if result.is_err() || buffer.filled().is_empty()) {
-                // The stream is closed or broken, so nothing more can come.
+                // The stream is closed or broken, so there is nothing left to drain.
                 return Poll::Ready(());
             }
-            // The timers are created only if the client is still there. Usually it is not.
+            // Create the timers lazily, because most clients have already disconnected.
             let timers = self.timers.get_or_insert_with(|| {
                 Box::pin(Timers {
                     quiet: Box::pin(sleep(IDLE_TIMEOUT)),

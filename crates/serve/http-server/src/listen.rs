@@ -1,4 +1,4 @@
-//! The sockets on which the API is served: unix sockets with Docker's permissions, TCP behind mutual TLS.
+//! API listeners: Unix sockets with Docker's permissions, and TCP with mutual TLS.
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -13,52 +13,52 @@ use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 
-/// Why the API cannot be served on an address.
+/// A failure to open an API listener.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// A socket or its file could not be used.
-    #[error("{operation} {address}")]
+    /// An operation on a socket or its file failed.
+    #[error("failed to {operation} {address}")]
     Socket {
-        /// The failed action.
+        /// The operation that failed, such as `listen on`.
         operation: &'static str,
-        /// The address.
+        /// The socket path or TCP address.
         address: String,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// The group for the socket does not exist, so nobody could use the socket as intended.
-    #[error("give the socket to group {0:?}: there is no such group")]
+    /// The group that should own the socket does not exist.
+    #[error("cannot assign the socket to group {0:?}: there is no such group")]
     NoGroup(String),
-    /// Another daemon already answers at this address.
-    #[error("listen on {}: another process serves this socket", .0.display())]
+    /// Another process is already listening on the socket.
+    #[error("cannot listen on {}: another process is already listening on this socket", .0.display())]
     Taken(PathBuf),
     /// A certificate or key cannot be read.
-    #[error("read {what} from {}", path.display())]
+    #[error("failed to read {what} from {}", path.display())]
     Pem {
-        /// Whether it is the certificate, the key or the CA.
+        /// The file's role: certificate, key or CA.
         what: &'static str,
-        /// The file.
+        /// The path of the PEM file.
         path: PathBuf,
-        /// The cause.
+        /// The read or parse error.
         #[source]
         source: rustls::pki_types::pem::Error,
     },
-    /// The certificate and the key do not belong together.
-    #[error("set up TLS with {}", path.display())]
+    /// The TLS configuration is invalid, for example because the certificate and key do not match.
+    #[error("failed to set up TLS with {}", path.display())]
     Tls {
-        /// The daemon's certificate.
+        /// The path of the daemon's certificate.
         path: PathBuf,
-        /// The cause.
+        /// The underlying TLS error.
         #[source]
         source: rustls::Error,
     },
     /// The CA's certificates are unusable.
-    #[error("trust the clients' CA {}", path.display())]
+    #[error("failed to load the client CA {}", path.display())]
     Verifier {
-        /// The CA's file.
+        /// The path of the CA file.
         path: PathBuf,
-        /// The cause.
+        /// The error from building the client certificate verifier.
         #[source]
         source: rustls::server::VerifierBuilderError,
     },
@@ -66,25 +66,25 @@ pub enum ListenError {
 
 /// A socket that accepts connections.
 pub enum Listener {
-    /// A unix socket. Its file is removed at the end, unless it is systemd's.
+    /// A Unix socket. Its file is removed on drop, unless systemd owns it.
     Unix(UnixListener, Option<SocketFile>),
     /// A scoped socket, with its name.
     Scoped(UnixListener, Arc<str>),
     /// TCP with TLS.
     Tls(TcpListener, Acceptors),
-    /// Clients that come through the cluster.
+    /// Connections that are tunneled through the cluster.
     Cluster(mpsc::Receiver<UnixStream>),
 }
 
-/// The two ways to answer a handshake.
+/// TLS acceptors with required and optional client certificates.
 pub struct Acceptors {
-    /// For clients with a certificate of the CA.
+    /// Requires a client certificate signed by the CA.
     pub certified: TlsAcceptor,
-    /// Also for clients without any. They can bring a token, once the cluster has users.
+    /// Also accepts clients without a certificate, which can use a token once the cluster has users.
     pub any: TlsAcceptor,
 }
 
-/// The file of a unix socket.
+/// A guard that removes a Unix socket file on drop.
 #[derive(Debug)]
 pub struct SocketFile(PathBuf);
 
@@ -95,7 +95,11 @@ impl Drop for SocketFile {
     }
 }
 
-/// The sockets that systemd has opened, and the addresses of the settings that are not among them.
+/// Adopts the sockets from systemd socket activation, and opens the remaining `hosts`.
+///
+/// # Errors
+///
+/// Fails if any listener cannot be set up as in [`open`], or if systemd passed an abstract Unix socket.
 pub async fn all(
     hosts: &[Host],
     tls: Option<&TlsFiles>,
@@ -110,7 +114,7 @@ pub async fn all(
     Ok(listeners)
 }
 
-/// /var/run and /run are one folder.
+/// Compares two addresses after resolving symlinks, since /var/run links to /run.
 fn is_same(one: &Host, other: &Host) -> bool {
     match (one, other) {
         (Host::Unix(one), Host::Unix(other)) => {
@@ -120,12 +124,12 @@ fn is_same(one: &Host, other: &Host) -> bool {
     }
 }
 
-/// Takes a socket that listens already. The rules are those of [`open`]: no TCP without TLS, and no socket without a file,
-/// which every user could reach.
+/// Adopts a listening socket. Rejects TCP without TLS, as [`open`] does, and abstract Unix sockets, which any
+/// user could connect to.
 fn adopt(fd: OwnedFd, tls: Option<&TlsFiles>, group: Option<&str>) -> Result<(Host, Listener), ListenError> {
-    let failed = || socket("take", "a socket of systemd");
+    let failed = || socket("adopt", "a systemd socket");
     let refused =
-        |operation| socket(operation, "a socket of systemd")(std::io::ErrorKind::PermissionDenied.into());
+        |operation| socket(operation, "a systemd socket")(std::io::ErrorKind::PermissionDenied.into());
     rustix::io::ioctl_fionbio(&fd, true).map_err(|errno| failed()(errno.into()))?;
     let unix = std::os::unix::net::UnixListener::from(fd);
     let Ok(address) = unix.local_addr() else {
@@ -142,7 +146,12 @@ fn adopt(fd: OwnedFd, tls: Option<&TlsFiles>, group: Option<&str>) -> Result<(Ho
     Ok((Host::Unix(path.to_owned()), Listener::Unix(UnixListener::from_std(unix).map_err(failed())?, None)))
 }
 
-/// Opens an address. A unix socket is for root and one group: the named one, which must exist, or `docker`.
+/// Opens a listener. A Unix socket is accessible to root and to `group`, which defaults to `docker`.
+///
+/// # Errors
+///
+/// Fails if the address is in use or cannot be bound, the given group does not exist, or a TCP address has
+/// missing or invalid TLS files.
 pub async fn open(host: &Host, tls: Option<&TlsFiles>, group: Option<&str>) -> Result<Listener, ListenError> {
     match (host, tls) {
         (Host::Unix(path), _) => unix(path, group).await,
@@ -151,7 +160,7 @@ pub async fn open(host: &Host, tls: Option<&TlsFiles>, group: Option<&str>) -> R
             let listener = TcpListener::bind(address).await.map_err(socket("listen on", address))?;
             Ok(Listener::Tls(listener, acceptor))
         }
-        // The settings already refuse this case. Without certificates nothing is opened.
+        // Configuration validation already rejects this. Never listen on TCP without TLS.
         (Host::Tcp(address), None) => {
             let source = std::io::Error::from(std::io::ErrorKind::PermissionDenied);
             Err(socket("listen without TLS on", address)(source))
@@ -159,7 +168,11 @@ pub async fn open(host: &Host, tls: Option<&TlsFiles>, group: Option<&str>) -> R
     }
 }
 
-/// Opens an address without TLS, for what everybody may read.
+/// Opens a TCP listener without TLS, for public data.
+///
+/// # Errors
+///
+/// Fails if the address cannot be bound.
 pub async fn plain(address: SocketAddr) -> Result<TcpListener, ListenError> {
     TcpListener::bind(address).await.map_err(socket("listen on", address))
 }
@@ -172,28 +185,28 @@ fn socket(
     move |source| ListenError::Socket { operation, address, source }
 }
 
-/// Binds a unix socket. It gets another name first, and then replaces the old one by a rename, so that no
-/// client sees it with the wrong permissions.
+/// Binds a Unix socket under a temporary name and renames it into place, so that clients never see it with
+/// the wrong permissions.
 async fn unix(path: &Path, group: Option<&str>) -> Result<Listener, ListenError> {
     if UnixStream::connect(path).await.is_ok() {
         return Err(ListenError::Taken(path.to_owned()));
     }
     if let Some(dir) = path.parent() {
-        std::fs::create_dir_all(dir).map_err(socket("make the folder of", path.display()))?;
+        std::fs::create_dir_all(dir).map_err(socket("create the directory for", path.display()))?;
     }
     let fresh = path.with_extension(format!("new-{}", std::process::id()));
     let _ = std::fs::remove_file(&fresh);
     let listener = UnixListener::bind(&fresh).map_err(socket("listen on", path.display()))?;
     let group = match group {
         Some(name) => Some(group_id(name).ok_or_else(|| ListenError::NoGroup(name.to_owned()))?),
-        // In a user namespace, its number would mean another group.
+        // In a user namespace, the GID would map to a different group.
         None => group_id("docker").filter(|_| gantry_linux::userns::is_initial()),
     };
     let mode = if group.is_some() { 0o660 } else { 0o600 };
     std::os::unix::fs::chown(&fresh, None, group).map_err(socket("set the group of", path.display()))?;
     std::fs::set_permissions(&fresh, std::fs::Permissions::from_mode(mode))
         .map_err(socket("set the permissions of", path.display()))?;
-    std::fs::rename(&fresh, path).map_err(socket("rename into place", path.display()))?;
+    std::fs::rename(&fresh, path).map_err(socket("move the socket to", path.display()))?;
     Ok(Listener::Unix(listener, Some(SocketFile(path.to_owned()))))
 }
 
@@ -207,7 +220,7 @@ fn group_id(name: &str) -> Option<u32> {
     line.split(':').nth(2)?.parse().ok()
 }
 
-/// TLS that accepts no certificate but those of the CA.
+/// Builds TLS acceptors that trust only client certificates signed by the configured CA.
 fn acceptor(files: &TlsFiles) -> Result<Acceptors, ListenError> {
     let pem = |what: &'static str, path: &Path| {
         let path = path.to_owned();
@@ -221,7 +234,7 @@ fn acceptor(files: &TlsFiles) -> Result<Acceptors, ListenError> {
     };
     let tls = |source| ListenError::Tls { path: files.cert.clone(), source };
     let mut roots = RootCertStore::empty();
-    for cert in certs("the CA of clients", &files.ca)? {
+    for cert in certs("the client CA", &files.ca)? {
         roots.add(cert).map_err(tls)?;
     }
     let chain = certs("the certificate", &files.cert)?;
@@ -246,9 +259,9 @@ fn acceptor(files: &TlsFiles) -> Result<Acceptors, ListenError> {
 /// An address on which the API is served.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Host {
-    /// A unix socket.
+    /// The path of a Unix socket.
     Unix(PathBuf),
-    /// TCP, with TLS.
+    /// A TCP address, served with TLS.
     Tcp(String),
 }
 
@@ -261,14 +274,14 @@ impl std::fmt::Display for Host {
     }
 }
 
-/// Certificates for the API on TCP.
+/// The paths of the PEM files for serving the API over TCP.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The CA. Clients must present a certificate that it has signed.
+    /// The CA that must have signed client certificates.
     pub ca: PathBuf,
     /// The daemon's certificate.
     pub cert: PathBuf,
-    /// Its key.
+    /// The daemon's private key.
     pub key: PathBuf,
 }
 
@@ -301,7 +314,7 @@ mod tests {
         assert!(path.exists());
         let plain = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let refusal = all(&hosts, None, None, vec![plain.into()]).await.err().unwrap();
-        assert_eq!(refusal.to_string(), "listen without TLS on a socket of systemd");
+        assert_eq!(refusal.to_string(), "failed to listen without TLS on a systemd socket");
     }
 
     #[tokio::test]

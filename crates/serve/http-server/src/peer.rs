@@ -1,4 +1,4 @@
-//! The other end of a connection: who is there, and whether it has read everything that was sent.
+//! Connection peers: their identity, and whether they have read all data sent to them.
 
 use crate::ApiError;
 use gantry_rbac::Identity;
@@ -19,28 +19,28 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The other end of a connection.
 pub(crate) trait Peer {
-    /// More than 0 as long as the client has not read everything; `None` if that is unknown.
+    /// Returns a nonzero value while the peer has unread data, or `None` if that is unknown.
     fn unread(&self) -> Option<usize>;
 
-    /// The connection's socket.
+    /// Returns the connection's socket.
     fn socket(&self) -> BorrowedFd<'_>;
 }
 
-/// The process at the other end of a connection, as the kernel knows it. Handlers find it among the request's extensions.
+/// The PID of a local client, as reported by the kernel. Available to handlers as a request extension.
 #[derive(Debug, Clone, Copy)]
 pub struct PeerPid(pub i32);
 
 /// A process that has opened a connection.
 #[derive(Debug, Clone, Copy)]
 pub struct PeerProcess {
-    /// Its user id.
+    /// The process's UID.
     pub uid: u32,
-    /// Its id, if the kernel says it.
+    /// The PID, if the kernel reports it.
     pid: Option<i32>,
 }
 
 impl PeerProcess {
-    /// Asks the kernel.
+    /// Reads the socket's peer credentials. The UID is `u32::MAX` if they are unavailable.
     pub fn from_stream(stream: &UnixStream) -> Self {
         stream
             .peer_cred()
@@ -48,28 +48,28 @@ impl PeerProcess {
     }
 }
 
-/// Who is at the other end of a connection. Handlers find it among the request's extensions.
+/// The transport-level identity of a client. Available to handlers as a request extension.
 #[derive(Debug, Clone)]
 pub enum Client {
-    /// A process of this machine.
+    /// A local process on the main Unix socket.
     Local(PeerProcess),
-    /// A process at the scoped socket of this name.
+    /// A process connected to the named scoped socket.
     Scoped(Arc<str>, PeerProcess),
-    /// Somebody at an address, with these certificates, the own one first. There may be none.
+    /// A TLS client with its certificate chain (leaf first, possibly empty) and IP address.
     Tls(Arc<[CertificateDer<'static>]>, IpAddr),
-    /// A client of a manager or of the panel.
+    /// A client proxied by a manager or the dashboard.
     Forwarded(Arc<ForwardedIdentity>),
-    /// A manager or the daemon itself; in a cluster without users also their clients.
+    /// A manager or the daemon itself. In a cluster without users, this includes the clients that they proxy.
     Cluster,
 }
 
 impl Client {
-    /// The client that has shown its certificates in a handshake.
+    /// Identifies the client of a completed TLS handshake.
     pub fn of_tls(stream: &TlsStream<TcpStream>, address: IpAddr) -> Self {
         Self::Tls(stream.get_ref().1.peer_certificates().unwrap_or_default().into(), address)
     }
 
-    /// Where it is.
+    /// Returns the origin of the client's requests.
     pub fn source(&self) -> Source {
         match self {
             Self::Local(process) | Self::Scoped(_, process) => {
@@ -81,17 +81,22 @@ impl Client {
         }
     }
 
-    /// Refuses clients that are somebody already, whatever they send. A container has no use for a place to guess passwords.
+    /// Checks that the client may use the login endpoints.
+    ///
+    /// # Errors
+    ///
+    /// Returns 403 for scoped sockets and proxied connections. Their identity is fixed, so a login would only
+    /// let a container guess passwords.
     pub fn may_log_in(&self) -> Result<(), ApiError> {
         match self {
             Self::Local(_) | Self::Tls(..) => Ok(()),
             _ => Err(ApiError::forbidden(
-                "nobody logs in through a scoped socket or another node: use the API's own address",
+                "cannot log in through a scoped socket or another node: use the API's own address",
             )),
         }
     }
 
-    /// Marks a request as this client's.
+    /// Attaches this client, and its PID if it is local, to the request's extensions.
     pub fn mark<B>(&self, request: &mut http::Request<B>) {
         if let Self::Local(PeerProcess { pid: Some(pid), .. }) = self {
             request.extensions_mut().insert(PeerPid(*pid));
@@ -100,17 +105,17 @@ impl Client {
     }
 }
 
-/// Waits a short time until the client has read everything that was sent.
+/// Waits briefly until the client has read all data sent so far.
 ///
-/// Some clients that take over the connection (docker-py, and programs that use it) read the head of the
-/// answer through a buffer. Then they discard the buffer, with any data that arrived together with the head.
-/// Docker itself is slow enough that this never happens.
+/// Some clients that hijack connections, such as docker-py, read the response headers through a buffer and
+/// then discard it, losing any data that arrived with the headers. Docker is slow enough never to trigger
+/// this.
 pub(crate) async fn wait_until_read(peer: &impl Peer) {
     let empty = async {
         let mut tries = 0;
         while peer.unread().is_some_and(|waiting| waiting > 0) {
             tries += 1;
-            // Usually the client is about to read, and a timer would take longer.
+            // Yield first, because the client usually reads sooner than a timer would fire.
             match tries {
                 ..50 => tokio::task::yield_now().await,
                 _ => tokio::time::sleep(Duration::from_millis(1)).await,
@@ -141,19 +146,19 @@ impl Peer for TlsStream<TcpStream> {
     }
 }
 
-/// Where a request comes from.
+/// The origin of a request, for auditing and rate limiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Source {
-    /// From the network.
+    /// A network client's IP address.
     Address(IpAddr),
-    /// From a process of the node.
+    /// A local process.
     Process {
-        /// Its user id.
+        /// The process's UID.
         uid: u32,
-        /// Its id; 0 if the daemon can't see it.
+        /// The PID, or 0 if it is not visible to the daemon.
         pid: i32,
     },
-    /// From a manager's own work.
+    /// An internal request from a manager.
     Cluster,
 }
 
@@ -167,21 +172,25 @@ impl fmt::Display for Source {
     }
 }
 
-/// Who is at the far end of a connection that comes from a manager.
+/// The identity of a client whose connection is proxied by a manager.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ForwardedIdentity {
-    /// Who it is.
+    /// The authenticated identity.
     pub identity: Identity,
-    /// How it has shown that.
+    /// The authentication method, for the audit log.
     pub by: String,
-    /// Where it is.
+    /// The client's origin as seen by the forwarding node.
     pub source: Source,
-    /// The node that it has asked.
+    /// The name of the forwarding node.
     pub node: String,
 }
 
 impl ForwardedIdentity {
     /// Writes the identity at the start of a connection: a zero byte, a big-endian `u16` length, and JSON.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the JSON exceeds 65,535 bytes or the write fails.
     pub async fn write(&self, stream: &mut UnixStream) -> io::Result<()> {
         let json = serde_json::to_vec(self)?;
         let length = u16::try_from(json.len()).map_err(io::Error::other)?;

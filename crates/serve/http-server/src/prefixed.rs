@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Returns these bytes before it reads from the connection.
+/// A connection that replays buffered bytes before reading new ones.
 #[derive(Debug)]
 pub struct Prefixed<C> {
     prefix: Bytes,
@@ -15,7 +15,7 @@ pub struct Prefixed<C> {
 }
 
 impl<C> Prefixed<C> {
-    /// Adds the prefix.
+    /// Wraps `inner` so that reads return `prefix` first.
     pub fn new(prefix: Bytes, inner: C) -> Self {
         Self { prefix, inner }
     }

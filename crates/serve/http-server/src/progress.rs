@@ -1,6 +1,7 @@
-//! Work that reports its progress: the answer consists of progress lines. A failure before the first line is
-//! an ordinary error response. A later failure is the last line. The work is cancelled if the client
-//! disconnects.
+//! Long-running operations that stream JSON progress messages.
+//!
+//! A failure before the first message becomes a normal error response, and a later failure becomes the last
+//! message. The operation is canceled if the client disconnects.
 
 use crate::{ApiError, Reply, stream};
 use bytes::Bytes;
@@ -11,12 +12,16 @@ use std::future::Future;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Receives the progress reports.
+/// The channel on which an operation sends its progress messages.
 pub type ProgressSender = UnboundedSender<JsonMessage>;
 
 type Task = AbortOnDropHandle<Result<(), ApiError>>;
 
-/// Runs the work, and answers with its reports.
+/// Runs `work` and streams its progress messages.
+///
+/// # Errors
+///
+/// Fails if `work` returns an error or panics before sending its first message.
 pub async fn run<F, W>(work: F) -> Reply
 where
     F: FnOnce(ProgressSender) -> W,
@@ -33,7 +38,11 @@ where
     Ok(stream::chunks("application/json", lines))
 }
 
-/// As [`run`], but a failure is always the last line.
+/// Like [`run`], but always responds with 200.
+///
+/// # Errors
+///
+/// Never fails. Errors from `work` are sent as the last message.
 pub async fn run_with_inline_error<F, W>(work: F) -> Reply
 where
     F: FnOnce(ProgressSender) -> W,
@@ -61,7 +70,7 @@ async fn next(
 async fn outcome(task: Task) -> Result<(), ApiError> {
     match task.await {
         Ok(result) => result,
-        Err(error) => Err(ApiError::internal(format!("the work was interrupted: {error}"))),
+        Err(error) => Err(ApiError::internal(format!("the operation was interrupted: {error}"))),
     }
 }
 

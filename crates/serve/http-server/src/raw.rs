@@ -1,5 +1,5 @@
-//! A hijack without hyper: the answer is `200 OK` without a length, and then the connection is the process's
-//! stdio.
+//! Hijacking without hyper: sends `200 OK` without a content length, then uses the connection for the
+//! process's stdio.
 
 use crate::abortable::AbortHandle;
 use crate::head::Head;
@@ -16,7 +16,7 @@ use http_body_util::BodyExt;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
 
-/// The longest body of such a request (`{"Detach":false,"Tty":false}`).
+/// The maximum request body size in bytes. A typical body is `{"Detach":false,"Tty":false}`.
 const MAX_BODY_SIZE: usize = 64 << 10;
 
 /// Serves one request, and the session that results from it.
@@ -34,7 +34,7 @@ pub async fn serve<C>(
     let (body, input) = match body(rest, expected.unwrap_or(0), &mut stream).await {
         Ok(parts) => parts,
         Err(error) => {
-            tracing::debug!(%error, "read the body of a raw request");
+            tracing::debug!(%error, "failed to read the body of a hijack request");
             return;
         }
     };
@@ -48,11 +48,11 @@ pub async fn serve<C>(
     request.extensions_mut().insert(slot);
     let response = handle(router, request).await;
     if let Err(error) = answer(response, session, Prefixed::new(input, stream)).await {
-        tracing::debug!(%error, "client of a raw request is gone");
+        tracing::debug!(%error, "client of a hijacked connection disconnected");
     }
 }
 
-/// Splits the data into the body with the given length and the input after it. Reads more if necessary.
+/// Reads a body of `length` bytes, and returns it with any stdin data that was read after it.
 async fn body(
     rest: Bytes,
     length: usize,
@@ -82,14 +82,14 @@ where
     let (parts, body) = response.into_parts();
     let reason = parts.status.canonical_reason().unwrap_or("");
     let mut head = format!("HTTP/1.1 {} {reason}\r\n", parts.status.as_u16()).into_bytes();
-    // The router sets the length of the body. A session has none, and all other answers get it below.
+    // Drop the router's `Content-Length`. A session has none, and other responses get it below.
     for (name, value) in parts.headers.iter().filter(|(name, _)| **name != header::CONTENT_LENGTH) {
         head.extend_from_slice(name.as_str().as_bytes());
         head.extend_from_slice(b": ");
         head.extend_from_slice(value.as_bytes());
         head.extend_from_slice(b"\r\n");
     }
-    // An authorization plug-in may have replaced the answer of a session by a refusal.
+    // An authorization plugin may have replaced the session's response with a denial.
     if parts.status.is_success()
         && let Ok(session) = session.try_recv()
     {

@@ -9,14 +9,14 @@ use http::header::USER_AGENT;
 use http::request::Parts;
 use std::convert::Infallible;
 
-/// A request without its body.
+/// An extractor for the request metadata that handlers commonly need.
 #[derive(Debug, Clone)]
 pub struct RequestContext {
     /// The API version that the client uses.
     pub version: ApiVersion,
     /// The query parameters.
     pub query: Query,
-    /// Whether the client knows the settings that only Gantry has.
+    /// Whether the client is Gantry's own, and therefore supports Gantry-only fields.
     pub is_own_client: bool,
     /// The header `X-Registry-Auth`, undecoded.
     registry_auth: Option<String>,
@@ -43,17 +43,17 @@ impl<S: Sync> FromRequestParts<S> for RequestContext {
 }
 
 impl RequestContext {
-    /// Whether the client uses at least version `1.minor`.
+    /// Returns whether the client uses API version `1.minor` or later.
     pub fn since(&self, minor: u16) -> bool {
         self.version >= ApiVersion::v1(minor)
     }
 
-    /// Credentials for a registry, if the client sent any that can be decoded.
+    /// Decodes the registry credentials. Returns `None` if they are missing or malformed.
     pub fn auth(&self) -> Option<AuthConfig> {
         self.registry_auth.as_deref().and_then(decode_auth)
     }
 
-    /// The undecoded header, for the cluster's pulls.
+    /// Returns the undecoded `X-Registry-Auth` header, for pulls on cluster nodes.
     pub fn raw_auth(&self) -> Option<PullAuth> {
         self.registry_auth.clone().filter(|text| !text.is_empty()).map(PullAuth::new)
     }

@@ -1,5 +1,5 @@
-//! The HTTP server: accepts connections, and reads the first head of each. Then hyper handles the connection,
-//! or this server does for a raw hijack.
+//! The accept loop. Peeks at each connection's first request, and passes the connection to hyper or the raw
+//! hijack handler.
 
 use crate::abortable::AbortHandle;
 use crate::head::{self, Peeked};
@@ -18,27 +18,28 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long a client may take for the first head. This is long, because clients keep spare connections open.
+/// The timeout for the first request's headers. It is long because clients keep idle connections open.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a TLS client may take for its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The most connections of one scoped socket, and of one address without a certificate. Such clients must not take all
-/// descriptors.
+/// The per-listener connection limit for scoped socket clients and TLS clients without a certificate, so that
+/// they cannot exhaust file descriptors.
 const MAX_UNTRUSTED_CONNECTIONS: usize = 4096;
 
-/// What all listeners of a daemon share.
+/// State shared by all of a daemon's listeners.
 #[derive(Clone)]
 pub struct Server {
-    /// The handlers.
+    /// The router that handles API requests.
     pub router: Router,
-    /// Returns whether TLS clients may connect without a certificate, because they can authenticate otherwise.
+    /// Returns whether TLS clients may connect without a certificate, because they can authenticate
+    /// otherwise.
     pub accepts_tokens: Arc<dyn Fn() -> bool + Send + Sync>,
     /// Tracks the connections, so that a shutdown can wait for them.
     pub tasks: TaskTracker,
 }
 
-/// Serves one listener until `stop`.
+/// Accepts and serves connections until `stop` is canceled.
 pub async fn serve(server: Server, mut listener: Listener, stop: CancellationToken) {
     let Server { router, accepts_tokens, tasks } = server;
     let places = Arc::new(Semaphore::new(MAX_UNTRUSTED_CONNECTIONS));
@@ -76,13 +77,13 @@ pub async fn serve(server: Server, mut listener: Listener, stop: CancellationTok
                             }
                         }
                         Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
-                        Err(_) => tracing::debug!("TLS handshake took too long"),
+                        Err(_) => tracing::debug!("TLS handshake timed out"),
                     }
                 }));
             }
             Err(error) => {
-                // Usually there are no free descriptors. This gives other connections time to end.
-                tracing::warn!(%error, "accept a connection of the API");
+                // The usual cause is file descriptor exhaustion, so back off while other connections close.
+                tracing::warn!(%error, "failed to accept an API connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
@@ -90,11 +91,11 @@ pub async fn serve(server: Server, mut listener: Listener, stop: CancellationTok
 }
 
 enum Accepted {
-    /// With the name of its socket, if that is a scoped one.
+    /// A Unix connection, with the socket name if the socket is scoped.
     Unix(tokio::net::UnixStream, Option<Arc<str>>),
     Tls(Box<tokio_rustls::Accept<tokio::net::TcpStream>>, std::net::IpAddr),
     Cluster(tokio::net::UnixStream),
-    /// Nobody comes any more.
+    /// The cluster connection channel has closed.
     Nobody,
 }
 
@@ -118,8 +119,8 @@ async fn accept(
     }
 }
 
-/// A program waits for the client that reads its output, so a client whose machine is gone must be noticed.
-/// The times are the same as Go's.
+/// Enables TCP keepalive with Go's default timings. A dead client must be detected, because it blocks the
+/// process whose output it was reading.
 fn keep_alive(stream: &tokio::net::TcpStream) -> std::io::Result<()> {
     use rustix::net::sockopt;
     sockopt::set_socket_keepalive(stream, true)?;
@@ -159,7 +160,7 @@ async fn connection<C>(
         }
         Ok(Ok(Peeked::Hijack(head))) => raw::serve(head, stream, client, &abort_handle, router).await,
         Ok(Ok(Peeked::Closed)) => {}
-        Ok(Err(error)) => tracing::debug!(%error, "read a request head"),
+        Ok(Err(error)) => tracing::debug!(%error, "failed to read the request headers"),
         Err(_) => tracing::debug!("client sent no request"),
     }
     gantry_task::idle::work_ended();
@@ -182,8 +183,8 @@ async fn ordinary<C>(
         async move { Ok::<_, std::convert::Infallible>(handle(router, request).await) }
     });
     let mut builder = hyper::server::conn::http1::Builder::new();
-    // If a client closes its side, it is gone (hyper no longer handles hijacked connections). Otherwise,
-    // requests that follow logs and events would stay until there is something to write.
+    // Treat a half-close as a disconnect, or log and event streams would stay open until their next write.
+    // Hijacked connections are unaffected, because they have left hyper.
     builder.half_close(false).timer(TokioTimer::new());
     let connection = builder.serve_connection(TokioIo::new(Lingering::new(stream)), service).with_upgrades();
     tokio::pin!(connection);

@@ -1,5 +1,5 @@
-//! Passes one request through the router. Removes the version prefix, and adds server and API version to
-//! every answer, and warnings about parameters and fields that had no effect.
+//! Per-request processing around the router. Strips the API version prefix, and adds version headers and
+//! warnings about ignored parameters and fields to the response.
 
 use crate::ApiError;
 use axum::Router;
@@ -17,11 +17,12 @@ const MAX_REPORTED_NAMES: usize = 32;
 /// The maximum length of each name, in characters.
 const MAX_NAME_LEN: usize = 128;
 
-/// A request extension for the paths of the body's unknown fields. The response names them in a `Warning` header.
+/// A request extension for the paths of the body's unknown fields. The response names them in a `Warning`
+/// header.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct IgnoredFields(pub Arc<OnceLock<Vec<String>>>);
 
-/// The prefix with the API's version that a request had, such as `/v1.51`. Plug-ins match paths with it.
+/// A request's original API version prefix, such as `/v1.51`. Authorization plugins expect it in paths.
 #[derive(Debug, Clone)]
 pub struct VersionPrefix(pub String);
 
@@ -53,7 +54,8 @@ pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
         }
         Err(error) => ApiError::bad_request(error.to_string()).into_response(),
     };
-    // A handler that fails may not have read all parameters. But a misspelled field may be the cause of its error.
+    // Report unread parameters only on success, since a failing handler may return early. Always report
+    // unknown fields, since a typo may have caused the error.
     let parameters = unused_warning("parameters", query.unread()).filter(|_| response.status().is_success());
     let fields = unused_warning("fields", ignored.0.get().into_iter().flatten().map(String::as_str));
     for warning in parameters.into_iter().chain(fields) {
@@ -71,7 +73,8 @@ pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
     response
 }
 
-/// Most answers have no place for warnings, so this one is a header, as in Kubernetes (RFC 7234, 5.5).
+/// Builds a `Warning` header (RFC 7234, 5.5) for ignored names. Like Kubernetes, this uses a header because
+/// most response bodies have no field for warnings.
 fn unused_warning<'n>(what: &str, names: impl Iterator<Item = &'n str>) -> Option<HeaderValue> {
     let plain =
         |letter: char| if letter.is_ascii_alphanumeric() || "-_.[]".contains(letter) { letter } else { '?' };
@@ -87,7 +90,7 @@ fn unused_warning<'n>(what: &str, names: impl Iterator<Item = &'n str>) -> Optio
     format!("299 - \"{text}\"").parse().ok()
 }
 
-/// The same address with another path. As in Docker's router, double slashes become one.
+/// Replaces the URI's path, collapsing repeated slashes as Docker's router does.
 fn rewrite(uri: &Uri, path: &str) -> Result<Uri, http::uri::InvalidUri> {
     let mut text = String::with_capacity(path.len() + 64);
     text.push('/');

@@ -1,4 +1,4 @@
-//! Streamed answers: JSON lines, log frames, tar archives.
+//! Response builders for JSON, JSON lines, log frames and tar archives.
 
 use crate::Reply;
 use axum::body::Body;
@@ -15,7 +15,7 @@ pub const MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
 /// Content type of a terminal's output, and of framed output before API 1.42.
 pub const RAW: &str = "application/vnd.docker.raw-stream";
 
-/// An answer in chunks. Its head is sent at once.
+/// Builds a chunked response whose headers are sent immediately.
 pub fn chunks<S>(content_type: &'static str, stream: S) -> Response
 where
     S: Stream<Item = std::io::Result<Bytes>> + Send + 'static,
@@ -25,18 +25,18 @@ where
     response
 }
 
-/// A piece of a body, followed by an aborted connection if the data after it was lost. Clients that read no
-/// messages must not mistake an incomplete body for a complete one.
+/// Yields `piece`, then aborts the connection if `lost` is set. This keeps clients that ignore in-stream
+/// errors from treating a truncated body as complete.
 pub fn then_broken(piece: Bytes, lost: Option<String>) -> impl Stream<Item = std::io::Result<Bytes>> + Send {
     let end = futures_util::stream::iter(lost).then(|reason| async move {
-        // hyper sends its buffered data when the body pauses, but drops it after an error.
+        // Pause so that hyper flushes its buffer, which it would discard on an error.
         tokio::time::sleep(Duration::from_millis(10)).await;
         Err(std::io::Error::other(reason))
     });
     futures_util::stream::iter([Ok(piece)]).chain(Box::pin(end))
 }
 
-/// An answer of JSON values, one on each line.
+/// Builds a streaming response with one JSON value per line.
 pub fn json_lines<S, T>(stream: S) -> Response
 where
     S: Stream<Item = T> + Send + 'static,
@@ -50,27 +50,39 @@ where
     chunks("application/json", lines)
 }
 
-/// An answer with a tar archive.
+/// Builds a response that streams a tar archive.
 pub fn tar(reader: impl AsyncRead + Send + 'static) -> Response {
     chunks("application/x-tar", tokio_util::io::ReaderStream::with_capacity(reader, 64 << 10))
 }
 
-/// A JSON value as the whole answer.
+/// Builds a `200 OK` response with a JSON body.
+///
+/// # Errors
+///
+/// Returns 500 if `value` cannot be serialized.
 pub fn json<T: Serialize>(value: &T) -> Reply {
     with_status(http::StatusCode::OK, value)
 }
 
-/// A JSON value as the whole answer, with another status.
+/// Builds a JSON response with the given status.
+///
+/// # Errors
+///
+/// Returns 500 if `value` cannot be serialized.
 pub fn with_status<T: Serialize>(status: http::StatusCode, value: &T) -> Reply {
     let text = serde_json::to_vec(value)
-        .map_err(|error| crate::ApiError::internal(format!("write the answer as JSON: {error}")))?;
+        .map_err(|error| crate::ApiError::internal(format!("failed to serialize the response: {error}")))?;
     let mut response = Response::new(Body::from(text));
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     Ok(response)
 }
 
-/// An answer without content.
+/// Builds a response without a body.
+///
+/// # Errors
+///
+/// Never fails. The result type lets handlers return it directly.
 pub fn empty(status: http::StatusCode) -> Reply {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;

@@ -1,4 +1,5 @@
-//! WebSocket for `attach/ws`: the client's frames are input, and each piece of output is a frame.
+//! WebSocket transport for `attach/ws`. Client frames become stdin, and each chunk of output is sent as a
+//! frame.
 
 use crate::ApiError;
 use axum::response::Response;
@@ -12,47 +13,52 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, O
 use tokio_tungstenite::tungstenite::protocol::frame::{CloseFrame, Frame};
 use tokio_tungstenite::tungstenite::protocol::{Message, Role};
 
-/// Most bytes of output in one frame.
+/// The maximum payload size of an output frame, in bytes.
 pub const MAX_FRAME_SIZE: usize = 32 << 10;
 
-/// The type of the output's frames.
+/// The WebSocket frame type for output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Payload {
-    /// Before API 1.28.
+    /// Text frames, which attach uses before API 1.28.
     Text,
-    /// Since then.
+    /// Binary frames, which attach uses since API 1.28.
     Binary,
 }
 
-/// The client's handshake, and the values for the answer.
+/// A validated WebSocket handshake.
 #[derive(Debug, Clone)]
 pub struct Handshake {
     /// The value of `Sec-WebSocket-Accept`.
     pub accept: HeaderValue,
-    /// The type of the output's frames.
+    /// The frame type for output.
     pub payload: Payload,
 }
 
 impl Handshake {
     /// Reads the handshake from a request's headers.
+    ///
+    /// # Errors
+    ///
+    /// Returns 400 if the request is not a version 13 WebSocket upgrade or has no `Sec-WebSocket-Key`.
     pub fn read(headers: &HeaderMap, payload: Payload) -> Result<Handshake, ApiError> {
         let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok()).unwrap_or("");
         if !text(header::UPGRADE).eq_ignore_ascii_case("websocket") {
             return Err(ApiError::bad_request("this endpoint is for WebSocket connections only"));
         }
         if text(header::SEC_WEBSOCKET_VERSION) != "13" {
-            return Err(ApiError::bad_request("only version 13 of the WebSocket protocol is spoken here"));
+            return Err(ApiError::bad_request("only version 13 of the WebSocket protocol is supported"));
         }
         let key = text(header::SEC_WEBSOCKET_KEY);
         if key.is_empty() {
             return Err(ApiError::bad_request("the header Sec-WebSocket-Key is missing"));
         }
-        let accept = HeaderValue::from_str(&derive_accept_key(key.as_bytes()))
-            .map_err(|error| ApiError::internal(format!("answer the WebSocket handshake: {error}")))?;
+        let accept = HeaderValue::from_str(&derive_accept_key(key.as_bytes())).map_err(|error| {
+            ApiError::internal(format!("failed to complete the WebSocket handshake: {error}"))
+        })?;
         Ok(Handshake { accept, payload })
     }
 
-    /// Completes an answer to the handshake. The client has offered this protocol.
+    /// Adds the handshake headers to `response`, selecting a subprotocol that the client must have offered.
     pub fn accept_as(self, protocol: &'static str, response: &mut Response) {
         let headers = response.headers_mut();
         headers.insert(header::SEC_WEBSOCKET_ACCEPT, self.accept);
@@ -60,7 +66,7 @@ impl Handshake {
     }
 }
 
-/// Carries a session over a connection until one of them ends.
+/// Relays data between a WebSocket and a session until either closes.
 pub async fn carry(
     connection: impl AsyncRead + AsyncWrite + Send + Unpin,
     session: DuplexStream,
@@ -73,7 +79,7 @@ pub async fn carry(
         while let Some(message) = from_client.next().await {
             match message.map_err(io::Error::other)? {
                 Message::Close(_) => break,
-                // The library answers pings.
+                // The WebSocket library responds to pings.
                 Message::Ping(_) | Message::Pong(_) => {}
                 message => to_session.write_all(&message.into_data()).await?,
             }
@@ -92,17 +98,17 @@ pub async fn carry(
         let end = CloseFrame { code: CloseCode::Normal, reason: "".into() };
         to_client.send(Message::Close(Some(end))).await.map_err(io::Error::other)
     };
-    // A WebSocket cannot be half-closed: a client that closes is gone.
+    // WebSockets have no half-close, so the end of either direction ends the session.
     let end = tokio::select! {
         end = receive => end,
         end = send => end,
     };
     if let Err(error) = end {
-        tracing::debug!(%error, "WebSocket client is gone");
+        tracing::debug!(%error, "WebSocket client disconnected");
     }
 }
 
-/// Sends messages until there are no more or the client is gone. What the client says is ignored.
+/// Sends messages until the stream ends or the client disconnects. Incoming messages are ignored.
 pub async fn send_messages(
     connection: impl AsyncRead + AsyncWrite + Send + Unpin,
     mut messages: impl Stream<Item = Message> + Send + Unpin,
@@ -113,7 +119,7 @@ pub async fn send_messages(
         let sent = tokio::select! {
             message = messages.next() => match message {
                 Some(message) => to_client.send(message).await,
-                // The client may want to know that this is the end. If it is gone, it does not matter.
+                // Send a close frame on a best-effort basis.
                 None => return drop(to_client.close().await),
             },
             message = from_client.next() => match message {
@@ -127,7 +133,8 @@ pub async fn send_messages(
     }
 }
 
-/// One frame of output. Output may be cut within a character, and the library would refuse such a text frame.
+/// Builds a raw output frame. This bypasses the library's UTF-8 validation, because a chunk may end in the
+/// middle of a character.
 fn output(payload: Payload, bytes: &[u8]) -> Message {
     let kind = match payload {
         Payload::Text => Data::Text,
