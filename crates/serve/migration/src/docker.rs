@@ -1,7 +1,8 @@
-//! Docker on this machine, and the inventory of what it has.
+//! Discovery and inventory of the local Docker installation.
 //!
-//! A running Docker describes its containers, networks, volumes and swarm through its API. A stopped one is read from its data
-//! folder. Layers and logs always come from the folder: that reads each layer once, and Docker needs no room for archives.
+//! If Docker is running, containers, networks, volumes and swarm state come from its API, and otherwise from
+//! its data root. Layers and logs always come from the data root, so each layer is read only once and Docker
+//! needs no disk space for archives.
 
 pub mod api;
 mod bolt;
@@ -35,52 +36,53 @@ const SOCKET: &str = "/var/run/docker.sock";
 const DATA_ROOT: &str = "/var/lib/docker";
 const SETTINGS: &str = "/etc/docker/daemon.json";
 
-/// All that Docker has.
+/// Snapshot of a Docker installation's objects and configuration.
 #[derive(Default)]
 pub struct Inventory {
-    /// The version, if Docker runs.
+    /// Docker version, or `None` if Docker is stopped.
     pub version: Option<String>,
     pub dir: DataRoot,
-    /// The file system of its volumes.
+    /// Device number of the file system that holds the volumes.
     pub device: u64,
     pub daemon: Daemon,
-    /// Name of its storage driver or snapshotter.
+    /// Name of the storage driver or snapshotter.
     pub driver: String,
     pub images: Vec<Image>,
     pub containers: Vec<Container>,
     pub networks: Vec<Network>,
     pub volumes: Vec<Volume>,
     pub swarm: Swarm,
-    /// What could not be read: its name, and why.
+    /// Objects that could not be read, as `(name, reason)` pairs.
     pub unreadable: Vec<(String, String)>,
-    /// Whether it shifts the ids of users (`userns-remap`, or rootless).
+    /// Whether Docker remaps user IDs (`userns-remap` or rootless mode).
     pub shifts_users: bool,
-    /// Whether its API listens on a port.
+    /// Whether the API listens on a TCP port.
     pub has_tcp: bool,
-    /// Whether a plug-in decides who may use its API.
+    /// Whether an authorization plugin protects the API.
     pub has_authorization: bool,
-    /// The keys of its daemon.json.
+    /// Keys set in `daemon.json`.
     pub settings: Vec<String>,
-    /// What the user should know about the host's firewall.
+    /// User-facing notes about the host firewall.
     pub firewall: Vec<String>,
 }
 
-/// A container, as an inspection or its own files describe it.
+/// A Docker container, parsed from an inspect response or from its on-disk state.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Container {
     #[serde(rename = "Id", alias = "ID")]
     pub id: String,
-    /// With a slash in front.
+    /// Container name, with a leading slash.
     name: String,
     pub created: Timestamp,
-    /// Docker's id of its image.
+    /// Image ID as reported by Docker.
     pub image: String,
-    /// In the containerd store: the manifest for its platform.
+    /// Platform-specific image manifest. Only set with the containerd image store.
     #[serde(alias = "ImageManifestDescriptor")]
     pub image_manifest: Option<gantry_images::oci::Descriptor>,
     driver: String,
-    /// Whether a service has made it. Only its files say so, because labels may come from an image.
+    /// Whether the container is a swarm task. Read from the on-disk state, because labels can be inherited
+    /// from the image.
     #[serde(rename = "Managed")]
     pub is_task: bool,
     pub state: State,
@@ -90,7 +92,7 @@ pub struct Container {
     pub mounts: Vec<MountPoint>,
     #[serde(deserialize_with = "nullable")]
     pub network_settings: NetworkSettings,
-    /// What it has on the disk.
+    /// Writable layer and log.
     #[serde(skip)]
     pub files: Files,
 }
@@ -98,9 +100,9 @@ pub struct Container {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct State {
-    /// Of a stopped Docker: what it would be after Docker's next start.
+    /// Current status or, if Docker is stopped, the status after Docker's next start.
     pub status: ContainerStatus,
-    /// Zero unless the process exists.
+    /// PID of the main process, or 0 if it is not running.
     pub pid: i32,
     pub exit_code: i32,
     #[serde(rename = "OOMKilled")]
@@ -108,7 +110,7 @@ pub struct State {
     pub started_at: Timestamp,
     pub finished_at: Timestamp,
     pub health: Option<Health>,
-    /// Whether the process ignores its stop signal, and so runs until it is killed.
+    /// Whether the process ignores its stop signal and therefore has to be killed.
     #[serde(skip)]
     pub is_deaf: bool,
 }
@@ -142,18 +144,18 @@ pub struct NetworkSettings {
 pub struct Endpoint {
     #[serde(flatten)]
     pub settings: EndpointSettings,
-    /// The address that the user asked for. An inspection does not tell it from one that Docker chose.
+    /// MAC address requested by the user. Inspect responses do not distinguish it from a generated one.
     pub desired_mac_address: String,
 }
 
-/// A container's own files.
+/// On-disk data of a container.
 #[derive(Debug, Clone, Default)]
 pub struct Files {
-    /// Its writable layer, if the store keeps that as a folder of overlayfs.
+    /// Writable layer, if it is stored as an overlayfs directory.
     pub upper: Option<PathBuf>,
-    /// Bytes to copy: that layer and the log.
+    /// Number of bytes to copy for the writable layer and the log.
     pub size: u64,
-    /// Whether only the end of the log is copied.
+    /// Whether only the tail of the log is copied.
     pub is_log_cut: bool,
     /// Whether the layer refers to content of lower layers (overlayfs's `redirect_dir` and `metacopy`).
     pub has_redirects: bool,
@@ -181,31 +183,31 @@ impl Container {
         self.config.labels.get(key).map(String::as_str)
     }
 
-    /// Whether Docker removes it when it is stopped.
+    /// Returns whether stopping the container makes Docker remove it.
     pub fn is_auto_removed(&self) -> bool {
         self.host_config.auto_remove && self.state.pid > 0
     }
 
-    /// The names of its volumes.
+    /// Returns the container's volume mounts.
     pub fn volumes(&self) -> impl Iterator<Item = &MountPoint> {
         self.mounts.iter().filter(|mount| !mount.name.is_empty() && mount.r#type != "image")
     }
 
-    /// Whether it runs, or is about to.
+    /// Returns whether the container is running, paused or restarting.
     pub fn is_up(&self) -> bool {
         use ContainerStatus::{Paused, Restarting, Running};
         matches!(self.state.status, Running | Paused | Restarting)
     }
 }
 
-/// Finds Docker, and reads what it has. `own` is the id of this daemon.
+/// Locates Docker and reads its inventory. `own` is the ID of this Gantry daemon.
 pub async fn take_inventory(request: &Request, own: &str) -> Result<Inventory> {
     let settings: BTreeMap<String, serde_json::Value> = files::json(Path::new(SETTINGS)).unwrap_or_default();
     let usual = DataRoot::at(settings.get("data-root").and_then(|root| root.as_str()).unwrap_or(DATA_ROOT));
     let dir = request.data_root.as_ref().map_or_else(|| usual.clone(), DataRoot::at);
     let socket = request.socket.clone().or_else(|| (dir == usual).then(|| SOCKET.into()));
     let rests = dir.is_dockers() && !dir.is_in_use();
-    // A connection to the socket of a Docker that rests would make systemd start it.
+    // Connecting to the socket of a stopped Docker would trigger systemd socket activation.
     let asked = match &socket {
         Some(socket) if !rests || request.socket.is_some() && request.data_root.is_none() => {
             Api::at(socket).inventory(own).await?
@@ -234,18 +236,19 @@ fn absent(dir: &DataRoot, socket: Option<&Path>) -> Error {
     let root = dir.root.display();
     Error::Refused(match socket {
         _ if dir.is_in_use() => {
-            format!("a Docker runs in {root}, but does not answer: name its socket with --from")
+            format!("a Docker daemon is using {root} but is not responding; specify its socket with --from")
         }
         Some(socket) => format!(
-            "no Docker answers at {}. Name its socket with --from, or the folder of a stopped Docker with --data-root",
+            "cannot connect to Docker at {}; specify its socket with --from or, if it is stopped, its data \
+             directory with --data-root",
             socket.display()
         ),
-        None => format!("{root} is no data folder of Docker: it has no volumes/metadata.db"),
+        None => format!("{root} is not a Docker data directory: volumes/metadata.db is missing"),
     })
 }
 
 impl Inventory {
-    /// Adds what the API does not tell. Blocks.
+    /// Fills in the details that the API does not expose. Performs blocking I/O.
     fn complete(
         mut self,
         socket: Option<PathBuf>,
@@ -275,7 +278,7 @@ impl Inventory {
         Ok(self)
     }
 
-    /// Measures the volumes. Only people want to know that, because volumes are not copied. Blocks.
+    /// Computes volume sizes, for display only: volumes are not copied. Performs blocking I/O.
     pub fn with_sizes_of_volumes(mut self) -> Self {
         for volume in self.volumes.iter_mut().filter(|volume| volume.options.is_empty()) {
             volume.size = gantry_images::changes::tree_size(&self.dir.volume(&volume.name)).ok();
@@ -283,13 +286,13 @@ impl Inventory {
         self
     }
 
-    /// The way to Docker's API, if it runs.
+    /// Returns an API client, or `None` if Docker is stopped.
     pub fn api(&self) -> Option<Api> {
         self.version.as_ref().and(self.daemon.socket.as_deref()).map(Api::at)
     }
 }
 
-/// The bytes in a writable layer, and whether it has redirects.
+/// Returns the size of a writable layer in bytes and whether it contains overlayfs redirects.
 fn measure_layer(upper: &Path) -> (u64, bool) {
     let Ok(root) = Root::open(upper) else { return (0, false) };
     let found = gantry_images::pack::walk(&root).unwrap_or_default();

@@ -1,29 +1,29 @@
-//! Why a migration was refused or has failed.
+//! Migration errors and helpers that add context to them.
 
-/// Why a migration was refused or has failed.
+/// Error returned by a migration operation.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The state of Docker or Gantry does not allow it. Nothing was changed. The text says what to do.
+    /// A precondition is not met and nothing was changed. The message includes the remedy.
     #[error("{0}")]
     Refused(String),
     /// A step failed.
-    #[error("{operation}")]
+    #[error("failed to {operation}")]
     Failed {
-        /// What was tried, on what.
+        /// The attempted operation, such as `stop container web`.
         operation: String,
-        /// The cause.
+        /// The underlying error.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The daemon is ending.
+    /// A background task was aborted, usually because the daemon is shutting down.
     #[error("the migration was interrupted")]
     Interrupted(#[source] tokio::task::JoinError),
 }
 
-/// Shorthand of the crate.
+/// Result type of migration operations.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Returns a closure that adds what was tried to a cause.
+/// Returns a `map_err` adapter that produces "failed to `operation`".
 pub(crate) fn failed<E>(operation: impl Into<String>) -> impl FnOnce(E) -> Error
 where
     E: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -31,7 +31,7 @@ where
     move |source| Error::Failed { operation: operation.into(), source: source.into() }
 }
 
-/// The same for an act on a file.
+/// Returns a `map_err` adapter for an operation on `path`.
 pub(crate) fn on<E>(operation: &str, path: &std::path::Path) -> impl FnOnce(E) -> Error + use<E>
 where
     E: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -39,7 +39,7 @@ where
     failed(format!("{operation} {}", path.display()))
 }
 
-/// Runs work that waits for disks or programs, in a thread that may block.
+/// Runs `work` on the blocking thread pool.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {

@@ -1,4 +1,4 @@
-//! Files and folders, with errors that name them.
+//! File system helpers that include the path in their errors.
 
 use crate::error::{Result, on};
 use serde::de::DeserializeOwned;
@@ -11,7 +11,7 @@ pub fn read(path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).map_err(on("read", path))
 }
 
-/// The one line that a file holds.
+/// Reads a single-line file and trims whitespace.
 pub fn line(path: &Path) -> Result<String> {
     Ok(String::from_utf8_lossy(&read(path)?).trim().to_owned())
 }
@@ -20,7 +20,7 @@ pub fn json<T: DeserializeOwned>(path: &Path) -> Result<T> {
     serde_json::from_slice(&read(path)?).map_err(on("read", path))
 }
 
-/// What a folder holds, sorted. A folder that is missing holds nothing.
+/// Returns the sorted entries of a directory. A missing directory is treated as empty.
 pub fn list(dir: &Path) -> Result<Vec<PathBuf>> {
     let entries = match std::fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -32,12 +32,12 @@ pub fn list(dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// The last part of a path.
+/// Returns the last component of a path.
 pub fn name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// Replaces a file in one step, durably. Only its owner can read it.
+/// Replaces a file atomically and durably. The new file is readable only by its owner.
 pub fn replace(path: &Path, content: &[u8]) -> Result<()> {
     let dir = path.parent().unwrap_or(path);
     let write = || {
@@ -50,13 +50,13 @@ pub fn replace(path: &Path, content: &[u8]) -> Result<()> {
     write().map_err(on("write", path))
 }
 
-/// Writes everything to the disk that was written to a folder's file system.
+/// Flushes the file system that contains `dir` to disk.
 pub fn sync(dir: &Path) -> Result<()> {
     let open = File::open(dir).map_err(on("open", dir))?;
     rustix::fs::syncfs(open).map_err(on("sync", dir))
 }
 
-/// Removes a file or a tree, if it exists. Links are not followed, and mounts are not entered.
+/// Removes a file or directory tree if it exists, without following symlinks or crossing mount points.
 pub fn remove(path: &Path) -> Result<()> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
     let parent = match File::open(parent) {

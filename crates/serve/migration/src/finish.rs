@@ -1,6 +1,7 @@
-//! The end of a migration: the volumes move into Gantry's folder, and Docker's copies of the rest are removed.
+//! Commits a migration by moving volumes into Gantry's data directory and removing Docker's other data.
 //!
-//! The content of a volume is never removed here. Containers go on, because a mount follows the folder that is moved.
+//! Volume contents are never deleted. Containers keep running, because bind mounts survive a rename of their
+//! source.
 
 use crate::docker::daemon;
 use crate::error::{Error, Result, failed, on};
@@ -13,18 +14,22 @@ use rustix::fs::{AtFlags, Stat, statat};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-/// The folders of Docker that hold images, layers, the build cache and networks.
+/// Subdirectories of Docker's data root that hold images, layers, the build cache and networks.
 const STORES: [&str; 8] =
     ["image", "overlay2", "fuse-overlayfs", "vfs", "rootfs", "containerd", "buildkit", "network"];
 
-/// Blocks.
+/// Finishes the migration. Performs blocking I/O.
 pub fn run(node: &Node, journal: Journal, reports: &Reporter) -> Result<()> {
     let root = journal.docker.root.clone();
     if journal.docker.is_in_use() {
-        return Err(Error::Refused(format!("a Docker runs in {} again: stop it first", root.display())));
+        return Err(Error::Refused(format!(
+            "a Docker daemon is using {} again; stop it first",
+            root.display()
+        )));
     }
     journal.enter(Phase::Finishing, &node.dir)?;
-    // Without its containers and its swarm, Docker is harmless, whatever happens next.
+    // Remove containers and swarm state first, so that Docker cannot start workloads even if a later step
+    // fails.
     journal.containers.iter().try_for_each(|id| files::remove(&journal.docker.container(id)))?;
     if journal.cluster.is_some() && !journal.leaves_some {
         files::remove(&root.join("swarm"))?;
@@ -37,35 +42,31 @@ pub fn run(node: &Node, journal: Journal, reports: &Reporter) -> Result<()> {
             GatherOutcome::Here => moved.push(content),
             GatherOutcome::Elsewhere => staying.push(name.as_str()),
             GatherOutcome::Unshared if files::list(&content)?.is_empty() => {}
-            GatherOutcome::Unshared => reports.report(format!(
-                "Gantry no longer uses {}. It stays until you remove it.",
-                content.display()
-            )),
+            GatherOutcome::Unshared => reports
+                .report(format!("Gantry no longer uses {}. You can remove it manually.", content.display())),
         }
     }
     remove_links(node, &moved, reports)?;
     if !staying.is_empty() {
         let (names, root) = (staying.join(", "), root.display());
         reports.report(format!(
-            "These volumes stay in {root}/volumes, which is on another file system: {names}."
+            "These volumes remain in {root}/volumes, which is on a different file system: {names}."
         ));
         reports.report(format!(
-            "Gantry uses them there. Keep that folder: purging Docker's package may remove {root}."
+            "Gantry uses them in place, so keep that directory. Purging the Docker package may delete {root}."
         ));
     }
     if journal.leaves_some || has_containers(&root)? {
         reports.report(format!(
-            "Docker keeps its images in {}, because something was left with it.",
+            "Keeping Docker's images in {} because some objects were not migrated.",
             root.display()
         ));
     } else {
         STORES.iter().chain(&["containers"]).try_for_each(|store| files::remove(&root.join(store)))?;
-        reports.report(format!(
-            "Docker's images, containers and build cache in {} are removed.",
-            root.display()
-        ));
+        reports
+            .report(format!("Removed Docker's images, containers and build cache from {}.", root.display()));
     }
-    // A swarm that is still there would start its tasks, on volumes that are gone.
+    // Keep Docker blocked if swarm state remains, or it would start tasks whose volumes have been moved.
     if !root.join("swarm/docker-state.json").exists() {
         daemon::unblock_start(&journal.docker)?;
     }
@@ -74,13 +75,14 @@ pub fn run(node: &Node, journal: Journal, reports: &Reporter) -> Result<()> {
     Ok(())
 }
 
-/// Removes the links that stand in place of the moved volumes, unless somebody reaches a volume by its path.
+/// Removes the symlinks left in place of moved volumes, except those still used as a bind mount source.
 fn remove_links(node: &Node, links: &[PathBuf], reports: &Reporter) -> Result<()> {
     let bound = node.engine.bound_paths();
     for link in links {
         match link.canonicalize().ok().filter(|moved| bound.iter().any(|path| path.starts_with(moved))) {
             Some(moved) => reports.report(format!(
-                "A container or a volume mounts {} by its path, so a link stays there. Change that to {} before you purge Docker.",
+                "Keeping a symlink at {} because a container or volume bind-mounts that path. Change the \
+                 mount to {} before purging Docker.",
                 link.display(),
                 moved.display()
             )),
@@ -90,20 +92,22 @@ fn remove_links(node: &Node, links: &[PathBuf], reports: &Reporter) -> Result<()
     Ok(())
 }
 
-/// Docker may mount its folder on itself, and leaves that mount if it fails. Nothing can be moved out of a mount.
+/// Unmounts the bind mount of the data root onto itself that Docker can leave behind after a failure. Volumes
+/// cannot be renamed across mounts.
 fn unbind(root: &Path) -> Result<()> {
     let (Some(parent), Some(name)) = (root.parent(), root.file_name()) else { return Ok(()) };
-    let bare = DetachedMount::bind(parent, Depth::This).map_err(on("look beneath the mounts in", parent))?;
+    let bare =
+        DetachedMount::bind(parent, Depth::This).map_err(on("create a detached bind mount of", parent))?;
     let identity = |stat: Stat| (stat.st_dev, stat.st_ino);
     let beneath = statat(bare.as_fd(), name, AtFlags::SYMLINK_NOFOLLOW).map(identity);
     if beneath.is_ok() && beneath == rustix::fs::stat(root).map(identity) {
-        // Usually there is no mount.
+        // Fails in the common case that `root` is not a mount point.
         let _none = gantry_linux::mount::unmount(root);
     }
     Ok(())
 }
 
-/// Whether Docker has containers outside services, such as one that came in the last moment.
+/// Returns whether Docker still has standalone containers, such as one created just before the switchover.
 fn has_containers(root: &Path) -> Result<bool> {
     let is_task = |dir: &Path| {
         files::json::<serde_json::Value>(&dir.join("config.v2.json"))

@@ -1,7 +1,9 @@
-//! What a stopped Docker leaves in the kernel: bridges that hold its subnets, and rules that drop all other forwarded packets.
+//! Removes the kernel state that a stopped Docker leaves behind: bridges that occupy its subnets, and rules
+//! that drop other forwarded traffic.
 //!
-//! Docker's own chains are emptied, and one of them lets Gantry's packets pass. The host's rules, its policy and `DOCKER-USER`
-//! stay as they are. Docker writes its chains and bridges anew when it starts, so nothing here has to be undone.
+//! Docker's chains are flushed, and one of them is reused to accept Gantry's traffic. Host rules, chain
+//! policies and `DOCKER-USER` are left unchanged. Docker recreates its chains and bridges on startup, so a
+//! rollback has nothing to undo here.
 
 use crate::error::{Result, failed};
 use gantry_linux::netlink::{self, Socket};
@@ -11,44 +13,45 @@ use gantry_network::options::BRIDGE_NAME;
 
 const FILTER: &str = "filter";
 const USER_CHAIN: &str = "DOCKER-USER";
-/// The chains that every forwarded packet passes, since Docker 28 and before it.
+/// Chains that all forwarded packets traverse, in Docker 28+ and in earlier versions respectively.
 const FORWARD_CHAINS: [&str; 2] = ["DOCKER-FORWARD", "DOCKER-ISOLATION-STAGE-1"];
-/// Length of the name of a network's bridge: `br-` and a short id.
+/// Length of a generated bridge name: `br-` plus a short ID.
 const BRIDGE_LENGTH: usize = 15;
 
-/// What the user should know before the switch. Blocks.
+/// Returns firewall warnings to show before the switchover. Performs blocking I/O.
 pub fn notes() -> Vec<String> {
     let mut notes = Vec::new();
-    // Addresses of the internet begin with 2 or 3.
+    // Global unicast addresses are in 2000::/3.
     let addresses = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
     if addresses.lines().any(|line| line.starts_with(['2', '3'])) {
-        notes.push("This machine has IPv6. A published port answers by IPv6 only if its container has an IPv6 address, because Gantry has no proxy process.");
+        notes.push("This host uses IPv6. Gantry has no userland proxy, so a published port is reachable over IPv6 only if the container has an IPv6 address.");
     }
     let legacy = std::fs::read_to_string("/proc/net/ip_tables_names").unwrap_or_default();
     if legacy.lines().any(|table| table == FILTER) {
-        notes.push("The host has rules of iptables-legacy, which Gantry can't change. If Docker's are among them, they cut containers off until the machine restarts or `iptables -P FORWARD ACCEPT` is run.");
+        notes.push("This host has iptables-legacy rules, which Gantry cannot modify. If they include Docker's rules, container traffic will be blocked until you reboot or run `iptables -P FORWARD ACCEPT`.");
     }
     let Ok(mut socket) = Socket::netfilter() else { return notes.into_iter().map(str::to_owned).collect() };
-    // Docker itself puts one rule there, which has no condition.
+    // Ignore the unconditional rule that Docker adds by default.
     let rules = nft::rules(&mut socket, Family::Ip, FILTER, USER_CHAIN).unwrap_or_default();
     if rules.iter().any(|rule| ["cmp", "match", "lookup"].iter().any(|condition| rule.mentions(condition))) {
-        notes.push("The chain DOCKER-USER has rules. They act until the machine restarts: move them to Gantry's chain gantry-user (docs/networks.md).");
+        notes.push("The DOCKER-USER chain has custom rules, which only apply until the next reboot. Move them to Gantry's gantry-user chain (docs/networks.md).");
     }
     let chains = nft::contents(&mut socket, Family::Ip, FILTER).unwrap_or_default().chains;
     if chains.iter().any(|chain| chain.starts_with("ufw-")) {
-        notes.push("Docker's rules come before those of ufw, and Gantry's do not. Before the machine restarts, allow what containers need with `ufw route allow`.");
+        notes.push("Unlike Docker, Gantry does not bypass ufw. Allow container traffic with `ufw route allow` before the next reboot.");
     }
     notes.into_iter().map(str::to_owned).collect()
 }
 
-/// Clears the way for Gantry's networks, whose links begin with these prefixes. Blocks.
+/// Removes Docker's bridges and rules, and accepts traffic on interfaces whose names start with one of
+/// `prefixes`. Performs blocking I/O.
 pub fn clear(networks: &[Network], prefixes: &[String]) -> Result<()> {
     let (mut made, mut named) = (Vec::new(), Vec::new());
     for network in networks.iter().filter(|network| network.spec.driver == "bridge") {
         match network.spec.options.get(BRIDGE_NAME) {
             None => made.push(gantry_network::networks::bridge_link(&network.id)),
             Some(link) if matches!(link.as_str(), "docker0" | "docker_gwbridge") => made.push(link.clone()),
-            // The user may have made this one, so Gantry uses it as it is.
+            // The bridge may be user-managed, so reuse it instead of deleting it.
             Some(link) => named.push(link.clone()),
         }
     }
@@ -58,7 +61,7 @@ pub fn clear(networks: &[Network], prefixes: &[String]) -> Result<()> {
         socket.links()
     };
     let links = remove().map_err(failed("remove Docker's bridges"))?;
-    // A bridge of the host, such as `br-lan`, must not get through with Gantry's.
+    // A `br-` wildcard rule must not also match a host bridge such as `br-lan`.
     let is_foreign =
         |link: &netlink::link::Link| link.name.starts_with("br-") && link.name.len() != BRIDGE_LENGTH;
     let all_bridges = (!links.iter().any(is_foreign)).then(|| "br-".to_owned());
@@ -99,7 +102,8 @@ fn replace_rules(
                 change.rule(gate, &way.clone().accept());
             }
         }
-        // These stand among the host's own rules: masquerading, and guards of containers' addresses.
+        // Docker adds its masquerading and direct-access filtering rules to the built-in chains, next to the
+        // host's rules.
         for chain in chains
             .iter()
             .filter(|chain| matches!((table, chain.as_str()), ("nat", "POSTROUTING") | ("raw", "PREROUTING")))

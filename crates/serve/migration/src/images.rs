@@ -1,4 +1,4 @@
-//! Copies Docker's images into Gantry's store. Each goes as an archive that lacks the layers which the store has.
+//! Copies Docker's images into Gantry's store by streaming archives that omit layers already present.
 
 use crate::docker::Inventory;
 use crate::docker::store::{Content, Image};
@@ -13,10 +13,10 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 use tokio_util::io::SyncIoBridge;
 
-/// Progress is told after so many bytes.
+/// Number of bytes between progress updates.
 const PROGRESS_STEP: u64 = 8 << 20;
 
-/// Gives Gantry these images, with their names. Returns whether one was missing.
+/// Imports and tags `images`. Returns whether any image had to be copied.
 pub async fn copy(node: &Node, docker: &Inventory, images: &[Image], reports: &Reporter) -> Result<bool> {
     let mut was_missing = false;
     for image in images {
@@ -28,7 +28,8 @@ pub async fn copy(node: &Node, docker: &Inventory, images: &[Image], reports: &R
             match docker.api().filter(|_| image.is_hidden()) {
                 Some(api) => {
                     let archive = SyncIoBridge::new(api.save(&image.docker_id).await?);
-                    blocking(move || store.load(archive, None).map(drop).map_err(failed("load it"))).await
+                    blocking(move || store.load(archive, None).map(drop).map_err(failed("load the archive")))
+                        .await
                 }
                 None => blocking(move || load(&store, &own, &told)).await,
             }
@@ -42,24 +43,27 @@ pub async fn copy(node: &Node, docker: &Inventory, images: &[Image], reports: &R
 }
 
 fn load(store: &Arc<Store>, image: &Image, reports: &Reporter) -> Result<()> {
-    // An image keeps its manifest, and with it its digest, only if all its blobs come along.
+    // The manifest, and thus the digest, is preserved only if the archive contains all blobs.
     let known = if image.manifest.is_some() { BTreeSet::new() } else { store.known_chains() };
-    let (reader, writer) = io::pipe().map_err(failed("make a pipe"))?;
+    let (reader, writer) = io::pipe().map_err(failed("create a pipe"))?;
     std::thread::scope(|scope| {
         let written =
             scope.spawn(|| write(image, &known, io::BufWriter::with_capacity(256 << 10, writer), reports));
-        let loaded = store.load(reader, None).map(drop).map_err(failed("load it"));
+        let loaded = store.load(reader, None).map(drop).map_err(failed("load the archive"));
         let is_cut =
             |error: &Error| gantry_model::error::errno(error) == Some(rustix::io::Errno::PIPE.raw_os_error());
-        match written.join().unwrap_or_else(|_| Err(failed("write its archive")("the thread ended"))) {
-            // If the store gives up, the writer learns only that.
+        match written
+            .join()
+            .unwrap_or_else(|_| Err(failed("write the archive")("the writer thread panicked")))
+        {
+            // If loading fails, the writer only sees `EPIPE`, so report the store's error in that case.
             Err(error) if !is_cut(&error) => Err(error),
             _ => loaded,
         }
     })
 }
 
-/// Writes an image in the form of `docker save`.
+/// Writes an image in `docker save` format, omitting the `known` layers.
 fn write(image: &Image, known: &BTreeSet<Digest>, to: impl Write, reports: &Reporter) -> Result<()> {
     let mut archive = tar::Builder::new(to);
     let mut add = |name: &str, size: u64, content: &mut dyn Read| {
@@ -91,7 +95,7 @@ fn write(image: &Image, known: &BTreeSet<Digest>, to: impl Write, reports: &Repo
         let text = document.to_string();
         add(name, text.len() as u64, &mut text.as_bytes())?;
     }
-    archive.into_inner().and_then(|mut to| to.flush()).map_err(failed("write its archive"))
+    archive.into_inner().and_then(|mut to| to.flush()).map_err(failed("write the archive"))
 }
 
 struct Progress<'r> {
@@ -101,7 +105,7 @@ struct Progress<'r> {
     total: u64,
 }
 
-/// A layer that tells how much of it was read.
+/// Layer reader that reports progress.
 struct CountingReader<'p, 'r> {
     content: Box<dyn Read>,
     progress: &'p mut Progress<'r>,

@@ -1,6 +1,7 @@
-//! The journal of a migration: its phase, and all that was or is about to be changed.
+//! Write-ahead journal that records the migration phase and all planned changes.
 //!
-//! It is written whole before the first change. So whoever undoes it need not know how far the switch came.
+//! The complete journal is written before the first change, so a rollback does not need to know how far the
+//! switchover got.
 
 use crate::docker::Inventory;
 use crate::docker::api::{Api, REQUEST_TIMEOUT};
@@ -19,39 +20,40 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const FILE: &str = "migration.json";
-/// Its name on the way back. A full disk may be the reason for going back, and a new name needs no room.
+/// File name during a rollback. Renaming needs no free space, which matters if a full disk caused the
+/// rollback.
 const ROLLBACK_FILE: &str = "migration.returning.json";
 const FORMAT: u32 = 1;
-/// Docker's default for the time that a container has to end.
+/// Docker's default stop timeout, in seconds.
 const STOP_TIMEOUT: u64 = 10;
-/// A container that may take for ever to end gets so many seconds.
+/// Stop timeout, in seconds, for containers configured to wait indefinitely.
 const MAX_STOP_TIMEOUT: u64 = 600;
 
-/// The file. It holds the environment of Docker's daemon, so only root reads it.
+/// Contents of the journal file. Readable only by root because it includes dockerd's environment.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Journal {
     format: u32,
     pub phase: Phase,
     since: Timestamp,
-    /// When the switch began.
+    /// Start time of the switchover.
     pub begun: Timestamp,
     pub docker: DataRoot,
     pub daemon: Daemon,
-    /// The containers that ran under Docker, taken or not, in the order in which they start again.
+    /// Containers that were running under Docker, whether migrated or not, in restart order.
     pub ran: Vec<ContainerRecord>,
-    /// Ids.
+    /// IDs of the migrated containers.
     pub containers: Vec<String>,
-    /// Ids.
+    /// IDs of the migrated local networks.
     pub networks: Vec<NetworkId>,
-    /// All local networks of Docker, taken or not.
+    /// All of Docker's local networks, whether migrated or not.
     pub theirs: Vec<NetworkSpec>,
     pub volumes: Vec<String>,
-    /// The folders of the host that Docker's containers write to.
+    /// Host directories that Docker's containers bind-mount read-write.
     pub binds: Vec<PathBuf>,
-    /// The earlier subnets of the default network, if it gets Docker's.
+    /// Previous subnets of Gantry's default network, if the migration replaces them with Docker's.
     pub bridge: Option<Vec<IpamConfig>>,
     pub cluster: Option<Cluster>,
-    /// Whether something stays with Docker.
+    /// Whether any object is excluded from the migration.
     pub leaves_some: bool,
 }
 
@@ -60,9 +62,9 @@ pub struct ContainerRecord {
     pub id: String,
     pub name: String,
     pub status: ContainerStatus,
-    /// Seconds that it may take to end; `None`: Docker's default.
+    /// Stop timeout in seconds, or `None` for Docker's default.
     pub stop_timeout: Option<i64>,
-    /// Whether it ignores its stop signal.
+    /// Whether the container ignores its stop signal.
     pub is_deaf: bool,
 }
 
@@ -77,10 +79,10 @@ impl ContainerRecord {
     }
 }
 
-/// What is made in Gantry's cluster, by name.
+/// Names of the objects that the migration creates in Gantry's cluster.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Cluster {
-    /// Whether the migration founds it.
+    /// Whether the migration initializes the cluster.
     pub is_new: bool,
     pub services: Vec<String>,
     pub networks: Vec<String>,
@@ -89,7 +91,8 @@ pub struct Cluster {
 }
 
 impl Journal {
-    /// The journal of a switch that begins now. `bridge` has the present subnets of the default network.
+    /// Creates the journal for a switchover that starts now. `bridge` holds the current subnets of the
+    /// default network.
     pub fn new(docker: &Inventory, work: &ExecutionPlan, bridge: Vec<IpamConfig>) -> Self {
         let containers: Vec<String> =
             work.containers.iter().map(|moved| moved.request.id.to_string()).collect();
@@ -142,7 +145,7 @@ impl Journal {
         }
     }
 
-    /// The journal in Gantry's data folder, if there is one.
+    /// Reads the journal from Gantry's data directory, if it exists.
     pub fn read(dir: &Path) -> Result<Option<Self>> {
         let Some(path) =
             [FILE, ROLLBACK_FILE].map(|name| dir.join(name)).into_iter().find(|path| path.exists())
@@ -158,14 +161,14 @@ impl Journal {
         }))
     }
 
-    /// Enters a phase, durably.
+    /// Persists the journal with a new phase.
     pub fn enter(&self, phase: Phase, dir: &Path) -> Result<()> {
         let next = Self { phase, since: Timestamp::now(), ..self.clone() };
         let path = dir.join(FILE);
         files::replace(&path, &serde_json::to_vec(&next).map_err(on("write", &path))?)
     }
 
-    /// Enters the way back, durably, unless it was entered before.
+    /// Durably marks the start of a rollback. Idempotent.
     pub fn begin_rollback(dir: &Path) -> Result<()> {
         let path = dir.join(FILE);
         if !path.exists() {
@@ -176,7 +179,7 @@ impl Journal {
             .map_err(on("rename", &path))
     }
 
-    /// Ends the way back.
+    /// Deletes the journal at the end of a rollback.
     pub fn remove(dir: &Path) -> Result<()> {
         files::remove(&dir.join(ROLLBACK_FILE))
     }
@@ -192,7 +195,7 @@ impl Journal {
         }
     }
 
-    /// Lets Docker's socket lead to Gantry's, unless somebody listens there.
+    /// Replaces Docker's socket with a symlink to Gantry's, unless a process is listening on it.
     pub fn link_socket(&self, own: Option<&Path>) -> Result<()> {
         let (Some(theirs), Some(own)) = (&self.daemon.socket, own) else { return Ok(()) };
         let place = |path: &Path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
@@ -202,12 +205,12 @@ impl Journal {
             return Ok(());
         }
         self.unlink_socket()?;
-        // A socket that nobody listens on.
+        // Remove the stale socket, if any.
         let _none = std::fs::remove_file(theirs);
-        std::os::unix::fs::symlink(own, theirs).map_err(on("make the link", theirs))
+        std::os::unix::fs::symlink(own, theirs).map_err(on("create symlink", theirs))
     }
 
-    /// Removes the link, or the empty folder that a container's mount has made in its place.
+    /// Removes the socket symlink, or the empty directory that a bind mount created in its place.
     pub fn unlink_socket(&self) -> Result<()> {
         match &self.daemon.socket {
             Some(link) if link.is_symlink() => std::fs::remove_file(link).map_err(on("remove", link)),
@@ -217,8 +220,14 @@ impl Journal {
     }
 }
 
-/// Makes the link at Docker's socket again, if this node has taken over. It is gone after a restart of the machine, and containers
-/// that mount it start before the API is served. `dir` is the daemon's data folder, and `own` its socket.
+/// Recreates the symlink from Docker's socket path to Gantry's socket `own` on a migrated node.
+///
+/// The symlink does not survive a reboot, and containers that mount it start before the API is served. `dir`
+/// is the daemon's data directory.
+///
+/// # Errors
+///
+/// Fails if the journal cannot be read or the symlink cannot be replaced.
 pub fn link_socket(dir: &Path, own: Option<&Path>) -> Result<()> {
     match Journal::read(dir)? {
         Some(journal) if !matches!(journal.phase, Phase::Switching | Phase::Returning) => {

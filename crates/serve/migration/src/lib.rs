@@ -1,20 +1,30 @@
-//! A migration takes over what Docker runs on this machine, and can give it back (docs/switching.md).
+//! Migrates the workloads of the local Docker daemon to Gantry, with support for rollback
+//! (docs/switching.md).
+//!
+//! [`Migrations`] is the entry point and operates on the subsystems in a [`Node`]. A migration goes through
+//! these phases:
 //!
 //! ```text
-//!             images are copied,              Docker is stopped, and
-//!             Docker runs                     Gantry starts everything          finish
-//!   (none) ───────────────────► switching ───────────────────────► switched ──────────► finishing ──► finished
-//!      ▲                            │ a failure, or the daemon's death  │ back
-//!      └──────── returning ◄────────┴───────────────────────────────────┘
+//!           copy images while            stop Docker, start
+//!           Docker keeps running         workloads on Gantry            finish
+//! (none) ───────────────────► switching ───────────────────► switched ────────► finishing ──► finished
+//!    ▲                            │ failure or daemon crash     │ back
+//!    └──────── returning ◄────────┴─────────────────────────────┘
 //! ```
 //!
-//! | module | what it does |
-//! |---|---|
-//! | `docker` | reads Docker, by its API or from its folder; stops it, keeps it stopped and starts it |
-//! | `plan` | decides what becomes of each thing, and what stands in the way. Pure |
-//! | `journal` | the phase, and all that `rollback` and `finish` must know. It is written before anything changes |
-//! | `images`, `switch`, `swarm`, `firewall` | carry out a plan |
-//! | `rollback`, `finish` | the two ends. Each step can be repeated, so the next daemon completes them |
+//! # Modules
+//!
+//! - `docker`: inspects Docker through its API or data root, and stops, blocks and restarts dockerd.
+//! - `plan`: decides how to migrate each object and finds blockers. Performs no I/O.
+//! - `journal`: persists the phase and the state that `rollback` and `finish` need.
+//! - `images`, `switch`, `swarm`, `firewall`: execute a plan.
+//! - `rollback`, `finish`: revert or commit a migration.
+//!
+//! # Invariants
+//!
+//! - Docker and Gantry never run the same container at the same time.
+//! - The journal is written before the changes that it describes.
+//! - Rollback and finish steps are idempotent, so a restarted daemon can resume them.
 
 mod docker;
 mod error;
@@ -45,28 +55,29 @@ use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// So many times Docker is read again for images that came while the others were copied.
+/// Maximum number of passes over Docker's images. Each pass picks up images that were added during the
+/// previous one.
 const MAX_COPY_ROUNDS: usize = 3;
 
-/// The parts of the node that takes over.
+/// Subsystems of the Gantry node that is the target of the migration.
 pub struct Node {
-    /// The daemon's id, by which it knows its own socket.
+    /// Daemon ID, used to detect that a socket is served by Gantry rather than Docker.
     pub id: String,
-    /// The daemon's data folder.
+    /// The daemon's data directory.
     pub dir: PathBuf,
-    /// Containers and volumes.
+    /// Engine that receives the containers and volumes.
     pub engine: Engine,
-    /// Images.
+    /// Store that receives the images.
     pub images: Arc<Store>,
-    /// Local networks.
+    /// Manager of the node-local networks.
     pub networks: Arc<Networks>,
-    /// Services and what they need.
+    /// Cluster that receives the services and their networks, secrets and configs.
     pub cluster: Cluster,
-    /// Whether a plug-in decides who may use the API.
+    /// Whether an authorization plugin protects Gantry's API.
     pub has_authorization: bool,
 }
 
-/// Tells the log, and the client as long as it listens.
+/// Sends progress messages to the log and, while it is connected, to the client.
 #[derive(Clone)]
 struct Reporter(Option<UnboundedSender<JsonMessage>>);
 
@@ -84,31 +95,49 @@ impl Reporter {
     }
 }
 
-/// The migrations of one node. There is one at a time.
+/// Migration controller of a node. Runs one operation at a time.
 pub struct Migrations {
     node: Arc<Node>,
     turn: Arc<Mutex<()>>,
 }
 
 impl Migrations {
-    /// Reads and changes nothing yet.
+    /// Creates the controller without performing any I/O.
     pub fn new(node: Node) -> Self {
         Self { node: Arc::new(node), turn: Arc::default() }
     }
 
-    /// Where the migration of this node stands; `None` if there is none.
+    /// Returns the migration status, or `None` if there is no migration.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the journal cannot be read or parsed.
     pub fn status(&self) -> Result<Option<Status>> {
         Ok(Journal::read(&self.node.dir)?.map(|journal| journal.status()))
     }
 
-    /// Says what [`Migrations::switch`] would do. Changes nothing.
+    /// Returns the plan that [`Migrations::switch`] would execute, without changing anything.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Refused`] if a migration is pending or Docker cannot be found. Also fails if the
+    /// state of Docker or of this node cannot be read.
     pub async fn plan(&self, request: &Request) -> Result<Plan> {
         let mut docker = self.take_inventory(request).await?;
         docker = blocking(move || Ok(docker.with_sizes_of_volumes())).await?;
         Ok(plan::make(&docker, &NodeState::from_node(&self.node).await?, request).plan)
     }
 
-    /// Takes over. While the images are copied, dropping the future ends it. From then on it goes on by itself.
+    /// Migrates Docker's workloads to Gantry, streaming progress to `client`.
+    ///
+    /// Dropping the future cancels the migration only while images are being copied. Later steps run to
+    /// completion in the background.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Refused`] if another migration is pending, Docker cannot be found, the plan has
+    /// blockers or a secret is missing. Also fails if an image cannot be copied or the switchover fails, in
+    /// which case the switchover is rolled back.
     pub async fn switch(&self, request: Request, client: UnboundedSender<JsonMessage>) -> Result<()> {
         let (turn, reports) = (self.try_lock()?, Reporter(Some(client)));
         for _ in 0..MAX_COPY_ROUNDS {
@@ -124,15 +153,27 @@ impl Migrations {
                 .await;
             }
         }
-        Err(Error::Refused("Docker gets new images all the time: try again when it is quiet".to_owned()))
+        Err(Error::Refused(
+            "new images keep being added to Docker; try again when no pulls or builds are running".to_owned(),
+        ))
     }
 
-    /// Gives everything back to Docker. With `force`, newer containers and services that use it are removed.
+    /// Rolls the migration back to Docker. With `force`, also removes newer containers and services that
+    /// depend on migrated objects.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Refused`] if there is no migration, it is busy or finished, or newer dependents exist
+    /// and `force` is not set. Also fails if the migrated objects cannot be removed or Docker cannot be
+    /// restarted.
     pub async fn back(&self, force: bool, client: UnboundedSender<JsonMessage>) -> Result<()> {
         let (turn, reports, node) = (self.try_lock()?, Reporter(Some(client)), Arc::clone(&self.node));
         let journal = match self.journal()? {
             Journal { phase: Phase::Finishing | Phase::Finished, .. } => {
-                return Err(Error::Refused("the migration was finished: Docker's data are gone".to_owned()));
+                return Err(Error::Refused(
+                    "cannot roll back: the migration was finished and Docker's data has been removed"
+                        .to_owned(),
+                ));
             }
             journal => journal,
         };
@@ -142,23 +183,29 @@ impl Migrations {
         run_to_completion(turn, async move { rollback::run(&node, journal, &reports).await }).await
     }
 
-    /// Moves the volumes, and removes Docker's copies of what was taken over.
+    /// Commits the migration by moving the volumes and removing Docker's copies of the migrated objects.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Refused`] if there is no migration, or it is busy or being rolled back. Also fails if
+    /// Docker's files cannot be moved or removed.
     pub async fn finish(&self, client: UnboundedSender<JsonMessage>) -> Result<()> {
         let (turn, reports, node) = (self.try_lock()?, Reporter(Some(client)), Arc::clone(&self.node));
         match self.journal()? {
             Journal { phase: Phase::Switching | Phase::Returning, .. } => Err(Error::Refused(
-                "the migration is on its way back to Docker: `gantry migrate --back` completes that"
+                "the migration is being rolled back; run `gantry migrate --back` to complete the rollback"
                     .to_owned(),
             )),
             Journal { phase: Phase::Finished, .. } => {
-                reports.report("The migration was finished before.");
+                reports.report("The migration is already finished.");
                 Ok(())
             }
             journal => run_to_completion(turn, blocking(move || finish::run(&node, journal, &reports))).await,
         }
     }
 
-    /// Completes what a daemon left half done, in the background. A switch that was not complete is taken back.
+    /// Resumes, in the background, an operation that a daemon restart interrupted. An incomplete switchover
+    /// is rolled back.
     pub fn resume(&self) {
         let Ok(turn) = self.try_lock() else { return };
         let (node, reports) = (Arc::clone(&self.node), Reporter(None));
@@ -173,19 +220,24 @@ impl Migrations {
                 }
             };
             if let Err(error) = resumed.await {
-                tracing::error!(error = gantry_model::error::chain(&error), "complete the migration");
+                tracing::error!(error = gantry_model::error::chain(&error), "failed to resume the migration");
             }
         });
     }
 
     fn try_lock(&self) -> Result<OwnedMutexGuard<()>> {
-        let busy =
-            |_| Error::Refused("a migration is at work: `gantry migrate` shows where it is".to_owned());
+        let busy = |_| {
+            Error::Refused("a migration is in progress; run `gantry migrate` to see its status".to_owned())
+        };
         Arc::clone(&self.turn).try_lock_owned().map_err(busy)
     }
 
     fn journal(&self) -> Result<Journal> {
-        let none = || Error::Refused("nothing was taken over: `gantry migrate docker` does that".to_owned());
+        let none = || {
+            Error::Refused(
+                "nothing has been migrated; run `gantry migrate docker` to start a migration".to_owned(),
+            )
+        };
         Journal::read(&self.node.dir)?.ok_or_else(none)
     }
 
@@ -193,14 +245,14 @@ impl Migrations {
         match Journal::read(&self.node.dir)?.map(|journal| journal.phase) {
             None | Some(Phase::Finished) => docker::take_inventory(request, &self.node.id).await,
             Some(_) => Err(Error::Refused(
-                "a migration is open: `gantry migrate --finish` or `gantry migrate --back` ends it"
+                "a migration is pending; run `gantry migrate --finish` or `gantry migrate --back` first"
                     .to_owned(),
             )),
         }
     }
 }
 
-/// Runs work to its end, also if the client goes away.
+/// Runs `work` in its own task so that a client disconnect does not cancel it.
 async fn run_to_completion(
     turn: OwnedMutexGuard<()>,
     work: impl Future<Output = Result<()>> + Send + 'static,
@@ -215,10 +267,10 @@ async fn run_to_completion(
 fn refuse_obstacles(work: &ExecutionPlan, request: &Request) -> Result<()> {
     let missing = work.plan.secrets.iter().filter(|name| !request.secrets.contains_key(*name));
     let missing =
-        missing.map(|name| format!("secret {name} can't be read from Docker: give it with --secret"));
+        missing.map(|name| format!("secret {name} cannot be read from Docker; provide it with --secret"));
     let obstacles: Vec<String> = work.plan.obstacles.iter().cloned().chain(missing).collect();
     if obstacles.is_empty() {
         return Ok(());
     }
-    Err(Error::Refused(format!("Docker goes on as before, because:\n  {}", obstacles.join("\n  "))))
+    Err(Error::Refused(format!("cannot migrate (Docker was left unchanged):\n  {}", obstacles.join("\n  "))))
 }

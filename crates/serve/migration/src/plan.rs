@@ -1,4 +1,5 @@
-//! The plan: what becomes of each of Docker's things, and what stands in the way. Deciding it is pure.
+//! Migration planning: decides how to handle each Docker object and collects blockers. Planning has no side
+//! effects.
 
 mod containers;
 mod networks;
@@ -27,11 +28,11 @@ use obstacle::Obstacle;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The disk must have so much room left after the copies.
+/// Free disk space that must remain after copying.
 const MIN_FREE_BYTES: u64 = 256 << 20;
-/// A compressed layer is kept, and unpacked, too. Together that is about so many times its size.
+/// Estimated disk usage of a compressed layer (blob plus unpacked files), as a multiple of the blob size.
 const UNPACKED_SIZE_FACTOR: u64 = 4;
-/// Keys of daemon.json that concern only Docker itself.
+/// `daemon.json` keys that are irrelevant to Gantry.
 const DOCKER_ONLY_SETTINGS: [&str; 8] = [
     "data-root",
     "exec-root",
@@ -43,30 +44,30 @@ const DOCKER_ONLY_SETTINGS: [&str; 8] = [
     "containerd",
 ];
 
-/// What Gantry has already.
+/// Snapshot of the Gantry node before the migration.
 pub struct NodeState {
     pub config: EngineConfig,
-    /// Names and ids.
+    /// Names and IDs of existing containers.
     pub containers: BTreeSet<String>,
     pub volumes: BTreeSet<String>,
     pub networks: Vec<Network>,
-    /// Whether a container runs in the default network.
+    /// Whether any container is attached to the default network.
     pub uses_bridge: bool,
     pub images: BTreeSet<ImageId>,
     pub layers: BTreeSet<Digest>,
-    /// Free bytes in the data folder.
+    /// Free space in the data directory, in bytes.
     pub free_bytes: u64,
-    /// The data folder's file system.
+    /// Device number of the data directory's file system.
     pub device: u64,
     pub cluster: Membership,
     pub has_authorization: bool,
 }
 
-/// Gantry's part in a cluster.
+/// Cluster role of the Gantry node.
 pub enum Membership {
     Outside,
     Manager(Arc<State>),
-    /// A worker, or a manager that does not work.
+    /// A worker or an unavailable manager.
     Other,
 }
 
@@ -93,7 +94,7 @@ impl NodeState {
             images: node.images.list().into_iter().map(|image| image.id).collect(),
             layers: node.images.known_chains(),
             free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
-            device: rustix::fs::stat(&node.dir).map_err(on("look at", &node.dir))?.st_dev,
+            device: rustix::fs::stat(&node.dir).map_err(on("stat", &node.dir))?.st_dev,
             cluster: match node.cluster.state().await {
                 Ok(state) => Membership::Manager(state),
                 Err(_) if info.local_node_state == LocalNodeState::Inactive && !info.alone => {
@@ -105,35 +106,35 @@ impl NodeState {
     }
 }
 
-/// A plan, with what carries it out.
+/// A migration plan together with the data needed to execute it.
 #[derive(Default)]
 pub struct ExecutionPlan {
-    /// What the user reads.
+    /// User-facing summary.
     pub plan: Plan,
     pub images: Vec<Image>,
-    /// Local networks, the templates first.
+    /// Local networks, with config-only networks first.
     pub networks: Vec<Network>,
     /// The new subnets of the default network.
     pub bridge: Option<Vec<IpamConfig>>,
     pub volumes: Vec<Volume>,
-    /// In the order in which they are made and started.
+    /// Containers in creation and start order.
     pub containers: Vec<ContainerImport>,
     pub swarm: Option<SwarmPlan>,
-    /// Whether something stays with Docker.
+    /// Whether any object is excluded from the migration.
     pub leaves_some: bool,
 }
 
-/// A plan that is being made.
+/// Builder for an [`ExecutionPlan`].
 struct Planner<'p> {
     docker: &'p Inventory,
     here: &'p NodeState,
     request: &'p Request,
     work: ExecutionPlan,
-    /// Names of `--skip` that have matched something.
+    /// `--skip` names that matched an object.
     skipped: BTreeSet<&'p str>,
 }
 
-/// Decides everything.
+/// Computes the migration plan.
 pub fn make(docker: &Inventory, here: &NodeState, request: &Request) -> ExecutionPlan {
     let mut planner =
         Planner { docker, here, request, work: ExecutionPlan::default(), skipped: BTreeSet::new() };
@@ -149,14 +150,15 @@ pub fn make(docker: &Inventory, here: &NodeState, request: &Request) -> Executio
     planner.images();
     planner.check_disk_space();
     for name in request.skip.iter().filter(|name| !planner.skipped.contains(name.as_str())) {
-        planner.work.plan.obstacles.push(format!("--skip {name}: Docker has nothing of this name"));
+        planner.work.plan.obstacles.push(format!("--skip {name}: Docker has no object with this name"));
     }
     planner.work.plan.items.sort_by_key(|item| item.kind);
     planner.work
 }
 
 impl Planner<'_> {
-    /// Lists a thing, and says whether it is taken. `verdict` is what becomes of it, or why it can't be taken.
+    /// Adds an object to the plan and returns whether it will be migrated. `verdict` is the planned action or
+    /// the blocker.
     fn list(&mut self, kind: Kind, name: &str, size: Option<u64>, verdict: Result<String, Obstacle>) -> bool {
         let is_skipped = self.skips(name);
         let is_taken = verdict.is_ok() && !is_skipped;
@@ -168,8 +170,8 @@ impl Planner<'_> {
                 self.work
                     .plan
                     .obstacles
-                    .push(format!("{kind} {name}: {reason} (--skip {name} leaves it with Docker)"));
-                "can't be taken over".to_owned()
+                    .push(format!("{kind} {name}: {reason} (use --skip {name} to leave it with Docker)"));
+                "cannot be migrated".to_owned()
             }
         };
         self.work.plan.items.push(Item { kind, name: name.to_owned(), size, action, away: None });
@@ -183,7 +185,7 @@ impl Planner<'_> {
         skipped.is_some()
     }
 
-    /// Says how long the thing that was listed last is away.
+    /// Sets the estimated downtime of the most recently added item.
     fn set_downtime(&mut self, seconds: f64) {
         if let Some(item) = self.work.plan.items.last_mut() {
             item.away = Some(seconds.ceil() as u64);
@@ -198,24 +200,25 @@ impl Planner<'_> {
         self.work.plan.obstacles.push(text.into());
     }
 
-    /// What concerns Docker as a whole.
+    /// Checks daemon-wide settings.
     fn host(&mut self) {
         let docker = self.docker;
         if docker.shifts_users {
-            self.obstacle("this Docker shifts the ids of users (userns-remap or rootless), so its files would have the wrong owners");
+            self.obstacle("Docker remaps user IDs (userns-remap or rootless), so migrated files would have the wrong owners");
         }
         if docker.has_authorization && !self.here.has_authorization {
-            self.obstacle("a plug-in guards Docker's socket, which would lead to Gantry: give Gantry its own `authorization-plugins`");
+            self.obstacle("Docker's socket is protected by an authorization plugin and will be redirected to Gantry; configure `authorization-plugins` for Gantry first");
         }
         for unit in &docker.daemon.dependents {
             self.obstacle(format!(
-                "systemd would stop {unit} together with Docker, and that may remove containers. Let it require gantry.service instead"
+                "systemd would stop {unit} together with Docker, which may remove containers; make it \
+                 depend on gantry.service instead"
             ));
         }
         for (name, reason) in &docker.unreadable {
             if !self.skips(name) {
                 self.obstacle(format!(
-                    "{name} can't be read: {reason} (--skip {name} leaves it with Docker)"
+                    "cannot read {name}: {reason} (use --skip {name} to leave it with Docker)"
                 ));
             }
         }
@@ -223,10 +226,10 @@ impl Planner<'_> {
             docker.settings.iter().map(String::as_str).filter(|key| !DOCKER_ONLY_SETTINGS.contains(key));
         let settings = settings.collect::<Vec<_>>().join(", ");
         if !settings.is_empty() {
-            self.note(format!("/etc/docker/daemon.json sets {settings}. Gantry does not read that file: what you need must stand in its own."));
+            self.note(format!("/etc/docker/daemon.json sets {settings}. Gantry does not read that file; copy the settings you need to Gantry's configuration."));
         }
         if docker.has_tcp {
-            self.note("Docker's API also listens on a port. Gantry's does so only if its own `hosts` say it, and only with TLS.");
+            self.note("Docker's API also listens on a TCP port. To do the same with Gantry, configure `hosts` and TLS.");
         }
         self.work.plan.notes.extend(docker.firewall.iter().cloned());
     }
@@ -243,7 +246,7 @@ impl Planner<'_> {
             match staying.first().map(|container| container.name()) {
                 Some(user) if going.is_empty() => {
                     self.skips(&volume.name);
-                    let action = format!("stays with Docker, as {user} does");
+                    let action = format!("stays with Docker (used by {user})");
                     self.work.plan.items.push(Item {
                         kind: Kind::Volume,
                         name: volume.name.clone(),
@@ -254,7 +257,7 @@ impl Planner<'_> {
                     continue;
                 }
                 Some(user) => self.note(format!(
-                    "Container {user} stays with Docker, and loses its volume {} with --finish.",
+                    "Container {user} stays with Docker and will lose its volume {} when you run --finish.",
                     volume.name
                 )),
                 None => {}
@@ -275,12 +278,14 @@ impl Planner<'_> {
         {
             let root = self.docker.dir.root.display();
             self.note(format!(
-                "Gantry's data folder is on another file system than {root}. So the volumes stay in {root}/volumes, also after --finish."
+                "Gantry's data directory and {root} are on different file systems, so volumes will remain \
+                 in {root}/volumes even after --finish."
             ));
         }
     }
 
-    /// Images with a name are taken, and those that containers use. Only missing layers count for their size.
+    /// Selects the images that are tagged or used by a container. Sizes include only the layers that Gantry
+    /// lacks.
     fn images(&mut self) {
         let used: BTreeSet<ImageId> = self.work.containers.iter().map(|moved| moved.image).collect();
         let mut known = self.here.layers.clone();
@@ -290,20 +295,17 @@ impl Planner<'_> {
             let missing = image.layers.iter().filter(|layer| !known.contains(&layer.chain));
             let size = missing.map(|layer| layer.size).sum();
             let verdict = match self.here.images.contains(&image.id) {
-                true => Ok("here already".to_owned()),
+                true => Ok("already present".to_owned()),
                 false if image.is_hidden() && self.docker.version.is_none() => {
                     Err(Obstacle::StorageDriver(self.docker.driver.clone()))
                 }
-                false => Ok("copied while Docker runs on".to_owned()),
+                false => Ok("copied while Docker is running".to_owned()),
             };
             if self.list(Kind::Image, &image.title(), Some(size), verdict) {
                 known.extend(image.layers.iter().map(|layer| layer.chain));
                 self.work.images.push(image.clone());
             } else if used.contains(&image.id) && self.skips(&image.title()) {
-                self.obstacle(format!(
-                    "image {} can't stay with Docker, because a container needs it",
-                    image.title()
-                ));
+                self.obstacle(format!("cannot skip image {}: a container needs it", image.title()));
             }
         }
     }
@@ -318,13 +320,13 @@ impl Planner<'_> {
             })
             .collect();
         let containers: u64 = self.work.containers.iter().map(|moved| moved.size).sum();
-        // A layer lies there twice while it is unpacked.
+        // A layer temporarily takes twice its size while it is unpacked.
         let needed = sizes.iter().sum::<u64>() + sizes.iter().max().unwrap_or(&0) + containers;
         self.work.plan.needed = needed;
         self.work.plan.room = self.here.free_bytes;
         if needed + MIN_FREE_BYTES > self.here.free_bytes {
             self.obstacle(format!(
-                "the copies need {} MB, and Gantry's disk has {} MB: remove images that you don't need, or --skip them",
+                "not enough disk space: {} MB required, {} MB available; remove unused images or --skip them",
                 (needed + MIN_FREE_BYTES) / 1_000_000,
                 self.here.free_bytes / 1_000_000
             ));

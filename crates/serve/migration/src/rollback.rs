@@ -1,6 +1,7 @@
-//! The way back: Gantry removes what it has taken over, and Docker runs it again.
+//! Rollback: removes the migrated objects from Gantry and restarts them under Docker.
 //!
-//! Docker starts only when no container of Gantry uses a shared volume. The images stay, so a second try is quick.
+//! Docker is started only once no Gantry container uses a shared volume. Images are kept to speed up another
+//! attempt.
 
 use crate::docker::api::{Api, REQUEST_TIMEOUT};
 use crate::docker::daemon;
@@ -23,8 +24,10 @@ const SERVICE_LABEL: &str = "com.docker.swarm.service.name";
 /// The delay between attempts to remove the remaining containers.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// The networks that go, those that others are made from last. A network that was made after the switch goes if it has the name or
-/// the addresses of one of Docker's, as after `docker compose down` and `up`: its bridge would take Docker's packets.
+/// Returns the networks to remove, with config-only networks last.
+///
+/// This includes networks created after the switchover that conflict with a Docker network by name or subnet,
+/// for example after `docker compose down` and `up`. Their bridges would capture Docker's traffic.
 fn networks(node: &Node, journal: &Journal) -> Vec<Network> {
     let goes = |network: &Network| {
         let spec = &network.spec;
@@ -39,7 +42,7 @@ fn networks(node: &Node, journal: &Journal) -> Vec<Network> {
     networks
 }
 
-/// The containers that were taken over, or that use something which was.
+/// Returns the containers that were migrated or that use a migrated object.
 fn affected(node: &Node, journal: &Journal) -> Vec<ContainerView> {
     let networks = networks(node, journal);
     let is_affected = |view: &ContainerView| {
@@ -56,7 +59,7 @@ fn affected(node: &Node, journal: &Journal) -> Vec<ContainerView> {
         let is_shared = |source: &str| journal.binds.iter().any(|bind| bind == Path::new(source));
         let has_dir = view.created > journal.begun
             && view.mounts.iter().any(|mount| mount.rw && is_shared(&mount.source));
-        // Its replacement would keep the ports.
+        // A container recreated under the same name would keep the ports bound.
         let has_name =
             journal.ran.iter().any(|ran| ran.name == view.name && journal.containers.contains(&ran.id));
         journal.containers.iter().any(|id| id == view.id.as_str())
@@ -73,7 +76,7 @@ fn service_of(view: &ContainerView) -> Option<&String> {
     view.spec.program.labels.get(SERVICE_LABEL)
 }
 
-/// The services that go.
+/// Returns the names of the services to remove.
 async fn services(node: &Node, journal: &Journal) -> BTreeSet<String> {
     let mut names: BTreeSet<String> =
         affected(node, journal).iter().filter_map(service_of).cloned().collect();
@@ -90,7 +93,7 @@ async fn services(node: &Node, journal: &Journal) -> BTreeSet<String> {
     names
 }
 
-/// What the way back removes although Docker does not have it.
+/// Lists the objects that a rollback would remove and that do not exist in Docker.
 async fn added_since_switch(node: &Node, journal: &Journal) -> Vec<String> {
     let is_new = |view: &&ContainerView| {
         service_of(view).is_none() && !journal.containers.iter().any(|id| id == view.id.as_str())
@@ -109,29 +112,30 @@ async fn added_since_switch(node: &Node, journal: &Journal) -> Vec<String> {
             .map(|name| format!("service {name}")),
     );
     if journal.cluster.as_ref().is_some_and(|made| made.is_new) && node.cluster.info().nodes > 1 {
-        new.push("the cluster with its other nodes".to_owned());
+        new.push("the multi-node cluster".to_owned());
     }
     new
 }
 
-/// Refuses if there are newcomers.
+/// Fails if a rollback would remove objects created after the switchover.
 pub async fn refuse_if_added(node: &Node, journal: &Journal) -> Result<()> {
     let new = added_since_switch(node, journal).await;
     if new.is_empty() {
         return Ok(());
     }
     Err(Error::Refused(format!(
-        "these came after the switch, and use what goes back to Docker: {}. With --force they are removed, and Docker runs what it had before",
+        "cannot roll back: objects created after the migration depend on migrated resources: {}; use \
+         --force to remove them and restore Docker's previous state",
         new.join(", ")
     )))
 }
 
 pub async fn run(node: &Arc<Node>, journal: Journal, reports: &Reporter) -> Result<()> {
-    reports.report("Going back to Docker.");
+    reports.report("Rolling back to Docker.");
     Journal::begin_rollback(&node.dir)?;
     let new = added_since_switch(node, &journal).await;
     if !new.is_empty() {
-        reports.report(format!("Removing what came after the switch: {}.", new.join(", ")));
+        reports.report(format!("Removing objects created after the migration: {}.", new.join(", ")));
     }
     swarm::remove_services(&node.cluster, &Vec::from_iter(services(node, &journal).await)).await?;
     remove_containers(node, &journal).await?;
@@ -144,7 +148,8 @@ pub async fn run(node: &Arc<Node>, journal: Journal, reports: &Reporter) -> Resu
     let api = journal.daemon.socket.as_deref().filter(|_| journal.daemon.was_running()).map(Api::at);
     if let Some(api) = &api {
         if daemon::is_start_blocked(&journal.docker) && api.answers().await {
-            // It may still be stopping a container for the switch. A start would find that one running, and do nothing.
+            // Docker may still be stopping a container for the switchover, in which case a start request
+            // would be a no-op.
             join_all(journal.ran.iter().map(|ran| ran.stop(api))).await;
         }
         reports.report("Starting Docker.");
@@ -153,12 +158,13 @@ pub async fn run(node: &Arc<Node>, journal: Journal, reports: &Reporter) -> Resu
     blocking(move || daemon.release(&dir)).await?;
     match &api {
         Some(api) => start_docker(api, &journal, reports).await?,
-        None => reports.report("Docker was stopped before, and can be started again."),
+        None => reports.report("Docker was not running before the migration. You can now start it again."),
     }
     Journal::remove(&node.dir)
 }
 
-/// Stops the containers, so that they leave their data in order, and removes them. Tasks go with their services.
+/// Stops the affected containers gracefully, to keep their data consistent, and removes them. Tasks are
+/// removed with their services.
 async fn remove_containers(node: &Node, journal: &Journal) -> Result<()> {
     let (containers, begun) = (&node.engine.containers, Instant::now());
     let remove = async |view: &ContainerView| {
@@ -178,7 +184,7 @@ async fn remove_containers(node: &Node, journal: &Journal) -> Result<()> {
         if left.is_empty() {
             return Ok(());
         }
-        // The agent may be removing one just now.
+        // Retry, because the agent may be removing a container concurrently.
         match try_join_all(left.iter().map(remove)).await {
             Err(error) if begun.elapsed() > REQUEST_TIMEOUT => return Err(error),
             _ => tokio::time::sleep(RETRY_DELAY).await,
@@ -186,17 +192,19 @@ async fn remove_containers(node: &Node, journal: &Journal) -> Result<()> {
     }
 }
 
-/// Removes the volumes that hold no data of their own. One that was removed and made anew under Gantry does.
+/// Removes Gantry's references to shared volumes. Volumes recreated after the switchover hold their own data
+/// and are kept.
 async fn give_back_volumes(node: &Node, journal: &Journal, reports: &Reporter) -> Result<()> {
     for volume in journal.volumes.iter().filter_map(|name| node.engine.volumes.get(name).ok()) {
         let name = &volume.name;
         if volume.options.is_empty() && !volume.mountpoint.is_symlink() {
             reports.report(format!(
-                "Gantry keeps its volume {name}, which was made after the switch. Docker has the earlier one."
+                "Keeping Gantry's volume {name}, which was created after the migration. Docker still has \
+                 the original."
             ));
             continue;
         }
-        node.engine.volumes.remove(name, true).await.map_err(failed(format!("give back volume {name}")))?;
+        node.engine.volumes.remove(name, true).await.map_err(failed(format!("release volume {name}")))?;
     }
     Ok(())
 }
@@ -207,7 +215,8 @@ async fn give_back_networks(node: &Arc<Node>, journal: &Journal, reports: &Repor
     let members = before.iter().flat_map(|_| node.networks.members(&bridge.id)).collect::<Vec<_>>();
     for member in &members {
         reports.report(format!(
-            "Stopping {}, because its address is Docker's again. Start it to get a new one.",
+            "Stopping {} because its IP address is being returned to Docker. Start it again to assign a \
+             new address.",
             member.container_name
         ));
     }
@@ -220,10 +229,13 @@ async fn give_back_networks(node: &Arc<Node>, journal: &Journal, reports: &Repor
         for network in networks {
             node.networks
                 .remove(network.id.as_str())
-                .map_err(failed(format!("give back network {}", network.spec.name)))?;
+                .map_err(failed(format!("remove network {}", network.spec.name)))?;
         }
         if let Some(Err(error)) = before.map(|subnets| node.networks.renumber_default(subnets)) {
-            reports.report(format!("Gantry's default network keeps Docker's addresses: {}", chain(&error)));
+            reports.report(format!(
+                "Failed to restore the subnet of Gantry's default network, which still overlaps Docker's: {}",
+                chain(&error)
+            ));
         }
         Ok(())
     })
@@ -240,9 +252,13 @@ async fn start_docker(api: &Api, journal: &Journal, reports: &Reporter) -> Resul
         }
         if let Err(error) = started {
             all = false;
-            reports.report(format!("Docker does not start {}: {}", ran.name, chain(&error)));
+            reports.report(format!("Docker failed to start {}: {}", ran.name, chain(&error)));
         }
     }
-    reports.report(if all { "Docker runs everything again." } else { "Docker runs the rest again." });
+    reports.report(if all {
+        "All workloads are running on Docker again."
+    } else {
+        "The remaining workloads are running on Docker again."
+    });
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Makes a swarm's things in Gantry's cluster, and removes them again.
+//! Creates swarm objects in Gantry's cluster and removes them on rollback.
 
 use crate::Reporter;
 use crate::error::{Result, failed};
@@ -12,30 +12,30 @@ use gantry_planner::status::service_status;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long services may take until their tasks run, and a cluster until it answers.
+/// Timeout for services to converge and for the cluster to become available.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often the state of the cluster is checked while waiting.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Makes everything. Returns the services, each with the number of tasks to wait for.
+/// Creates all planned objects. Returns each service ID with the number of tasks to wait for.
 pub async fn make(cluster: &Cluster, work: SwarmPlan, reports: &Reporter) -> Result<Vec<(ServiceId, u64)>> {
-    reports.report("Making the services.");
+    reports.report("Creating services.");
     if let Some(init) = work.init {
-        cluster.init(init).await.map_err(failed("found a cluster"))?;
-        set_ingress(cluster, work.ingress).await.map_err(failed("make the network of the routing mesh"))?;
+        cluster.init(init).await.map_err(failed("initialize the cluster"))?;
+        set_ingress(cluster, work.ingress).await.map_err(failed("create the ingress network"))?;
         label_node(cluster, work.node).await.map_err(failed("label this node"))?;
     }
     for spec in work.networks {
-        let operation = format!("make network {}", spec.name);
+        let operation = format!("create network {}", spec.name);
         cluster.create_network(spec).await.map_err(failed(operation))?;
     }
     let (mut secrets, mut configs, mut services) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     for spec in work.secrets {
-        let operation = format!("make secret {}", spec.name);
+        let operation = format!("create secret {}", spec.name);
         secrets.insert(spec.name.clone(), cluster.create_secret(spec).await.map_err(failed(operation))?);
     }
     for spec in work.configs {
-        let operation = format!("make config {}", spec.name);
+        let operation = format!("create config {}", spec.name);
         configs.insert(spec.name.clone(), cluster.create_config(spec).await.map_err(failed(operation))?);
     }
     for (mut spec, tasks) in work.services {
@@ -49,14 +49,15 @@ pub async fn make(cluster: &Cluster, work: SwarmPlan, reports: &Reporter) -> Res
         }
         let name = spec.name.clone();
         let (id, warnings) =
-            cluster.create_service(spec).await.map_err(failed(format!("make service {name}")))?;
+            cluster.create_service(spec).await.map_err(failed(format!("create service {name}")))?;
         warnings.iter().for_each(|warning| reports.report(format!("{name}: {warning}")));
         services.push((id, tasks));
     }
     Ok(services)
 }
 
-/// A new cluster has a routing mesh in the first subnet of its pool. Docker's may have been another one, or none.
+/// Replaces or removes a new cluster's default ingress network, which uses the pool's first subnet, to match
+/// Docker's.
 async fn set_ingress(cluster: &Cluster, theirs: Option<NetworkSpec>) -> gantry_cluster::Result<()> {
     let own = cluster.networks().await?.into_iter().find(|network| network.spec.ingress);
     let subnets = |spec: &NetworkSpec| spec.subnets().map(|(subnet, _)| subnet).collect::<Vec<_>>();
@@ -78,19 +79,19 @@ async fn label_node(cluster: &Cluster, theirs: NodeSpec) -> gantry_cluster::Resu
         let node = cluster.node(id.as_str()).await?;
         let spec = NodeSpec { labels: theirs.labels.clone(), availability: theirs.availability, ..node.spec };
         match cluster.update_node(id.as_str(), node.version, spec).await {
-            // The node has just described itself.
+            // The update raced with the node reporting its description.
             Err(error) if error.kind == ErrorKind::OutOfSequence => tokio::time::sleep(POLL_INTERVAL).await,
             updated => return updated,
         }
     }
 }
 
-/// Waits until as many tasks run as under Docker.
+/// Waits until each service has as many running tasks as it had under Docker.
 pub async fn confirm(cluster: &Cluster, services: &[(ServiceId, u64)]) -> Result<()> {
     let begun = Instant::now();
     for (id, wanted) in services {
         loop {
-            let state = cluster.state().await.map_err(failed("look at the services"))?;
+            let state = cluster.state().await.map_err(failed("read the cluster state"))?;
             let Some(service) =
                 state.service(id).filter(|service| service_status(&state, service).running_tasks < *wanted)
             else {
@@ -100,8 +101,8 @@ pub async fn confirm(cluster: &Cluster, services: &[(ServiceId, u64)]) -> Result
                 let troubled = state.tasks_of_service(id).filter(|task| !task.status.err.is_empty());
                 let reason = troubled
                     .max_by_key(|task| task.version)
-                    .map_or("its tasks do not start", |task| &task.status.err);
-                return Err(failed(format!("service {} does not work", service.spec.name))(reason));
+                    .map_or("timed out waiting for its tasks", |task| &task.status.err);
+                return Err(failed(format!("start service {}", service.spec.name))(reason));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -109,7 +110,7 @@ pub async fn confirm(cluster: &Cluster, services: &[(ServiceId, u64)]) -> Result
     Ok(())
 }
 
-/// Removes services by name. The cluster of a daemon that has just started needs a moment.
+/// Removes services by name, retrying while the cluster is still starting.
 pub async fn remove_services(cluster: &Cluster, names: &[String]) -> Result<()> {
     let begun = Instant::now();
     for name in names {
@@ -136,7 +137,8 @@ async fn remove_service(cluster: &Cluster, name: &str) -> gantry_cluster::Result
     }
 }
 
-/// Removes what was made beside the services. A cluster that was founded is left, because Docker needs its ports.
+/// Removes the migrated networks, secrets and configs. If the migration initialized the cluster, leaves it
+/// instead to free its ports for Docker.
 pub async fn remove_rest(cluster: &Cluster, made: &journal::Cluster, reports: &Reporter) -> Result<()> {
     if made.is_new {
         return match cluster.leave(true).await {
@@ -146,7 +148,7 @@ pub async fn remove_rest(cluster: &Cluster, made: &journal::Cluster, reports: &R
     }
     let tell = |kind: &str, name: &str, removed: gantry_cluster::Result<()>| match removed {
         Err(error) if error.kind != ErrorKind::NotFound => {
-            reports.report(format!("Gantry keeps {kind} {name}: {error}"))
+            reports.report(format!("Failed to remove {kind} {name} from Gantry: {error}"))
         }
         _ => {}
     };

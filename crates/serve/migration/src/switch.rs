@@ -1,4 +1,5 @@
-//! The switch: Docker is stopped, and Gantry makes and starts everything. If a step fails, Docker gets all of it back.
+//! Switchover: stops Docker, then creates and starts the workloads on Gantry. Any failure triggers a
+//! rollback.
 
 use crate::docker::api::Api;
 use crate::docker::{Inventory, logs};
@@ -15,11 +16,11 @@ use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A container works if it has run for so long.
+/// Uptime after which a container counts as successfully started.
 const MIN_UPTIME: Duration = Duration::from_secs(2);
-/// How long a container may end again and again, because what it needs is not ready.
+/// How long a container may crash-loop while its dependencies become ready.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(45);
-/// A container without a restart policy that fails is started so many more times, after this pause.
+/// Number of times to restart a failed container that has no restart policy.
 const START_RETRIES: usize = 2;
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -30,14 +31,14 @@ pub async fn run(node: &Arc<Node>, docker: Inventory, work: ExecutionPlan, repor
     journal.enter(Phase::Switching, &node.dir)?;
     let switched = take_over(node, &docker, work, &journal, reports).await;
     let Err(error) = switched.and_then(|()| journal.enter(Phase::Switched, &node.dir)) else {
-        reports.report("Gantry runs everything now.");
+        reports.report("All workloads are now running on Gantry.");
         return Ok(());
     };
-    reports.report(format!("The switch has failed: {}", chain(&error)));
+    reports.report(format!("Migration failed: {}", chain(&error)));
     match rollback::run(node, journal, reports).await {
-        Ok(()) => Err(failed("the switch has failed, and Docker is as it was before")(error)),
+        Ok(()) => Err(failed("migrate (rolled back to Docker)")(error)),
         Err(other) => Err(failed(format!(
-            "the switch has failed ({}), and so has the way back. `gantry migrate --back` tries it again",
+            "migrate ({}) and to roll back (retry with `gantry migrate --back`)",
             chain(&error)
         ))(other)),
     }
@@ -50,7 +51,7 @@ async fn take_over(
     journal: &Journal,
     reports: &Reporter,
 ) -> Result<()> {
-    // Volumes need nothing that Docker holds, so they cost no time while things are away.
+    // Volumes can be set up while Docker is still running, which shortens the downtime.
     for volume in &work.volumes {
         let request = VolumeRequest {
             name: Some(volume.name.clone()),
@@ -62,10 +63,10 @@ async fn take_over(
             true => node.engine.volumes.share(request, docker.dir.volume(&volume.name)).await,
             false => node.engine.volumes.create(request).await,
         };
-        made.map_err(failed(format!("take over volume {}", volume.name)))?;
+        made.map_err(failed(format!("migrate volume {}", volume.name)))?;
     }
     let stopped = stop_docker(docker.api(), journal, reports).await?;
-    reports.report("Making the networks.");
+    reports.report("Creating networks.");
     let (own, bridges, bridge, networks) =
         (Arc::clone(node), docker.networks.clone(), work.bridge.take(), std::mem::take(&mut work.networks));
     blocking(move || {
@@ -73,10 +74,10 @@ async fn take_over(
         if let Some(subnets) = bridge {
             own.networks
                 .renumber_default(subnets)
-                .map_err(failed("give the default network Docker's addresses"))?;
+                .map_err(failed("assign Docker's subnet to the default network"))?;
         }
         networks.iter().try_for_each(|network| {
-            own.networks.import(network).map_err(failed(format!("make network {}", network.spec.name)))
+            own.networks.import(network).map_err(failed(format!("create network {}", network.spec.name)))
         })
     })
     .await?;
@@ -89,9 +90,9 @@ async fn take_over(
     for moved in &work.containers {
         run.import_container(moved)
             .await
-            .map_err(failed(format!("take over container {}", moved.request.name)))?;
+            .map_err(failed(format!("migrate container {}", moved.request.name)))?;
     }
-    reports.report("Waiting until everything works.");
+    reports.report("Waiting for workloads to become ready.");
     try_join_all(
         work.containers
             .iter()
@@ -100,19 +101,20 @@ async fn take_over(
     )
     .await?;
     swarm::confirm(&node.cluster, &services).await?;
-    // The copies must survive a crash of the machine before the journal says that they are whole.
+    // The copied data must be durable before the journal marks the switchover as complete.
     let dir = node.dir.clone();
     blocking(move || files::sync(&dir)).await
 }
 
-/// Stops the containers, then the daemon. Returns when things began to be away.
+/// Stops the containers and then dockerd. Returns the time at which the downtime began.
 async fn stop_docker(api: Option<Api>, journal: &Journal, reports: &Reporter) -> Result<Instant> {
     let (daemon, dir) = (journal.daemon.clone(), journal.docker.clone());
     blocking(move || daemon.block_start(&dir)).await?;
     let mut stopped = Instant::now();
     if let Some(api) = api {
         reports.report("Stopping Docker's containers.");
-        // Those that ignore the signal serve until they are killed, so the others need not be away while they take their time.
+        // Stop containers that ignore the signal first. They keep serving until they are killed, so their
+        // grace period adds no downtime.
         for is_deaf in [true, false] {
             stopped = Instant::now();
             try_join_all(journal.ran.iter().filter(|ran| ran.is_deaf == is_deaf).map(|ran| ran.stop(&api)))
@@ -125,7 +127,7 @@ async fn stop_docker(api: Option<Api>, journal: &Journal, reports: &Reporter) ->
     Ok(stopped)
 }
 
-/// The containers' part of a switch.
+/// Context for importing and starting containers during a switchover.
 struct Run<'r> {
     node: &'r Node,
     docker: &'r Inventory,
@@ -135,14 +137,14 @@ struct Run<'r> {
 }
 
 impl Run<'_> {
-    /// Makes a container, and gives it the state that it had.
+    /// Creates a container and restores the status that it had under Docker.
     async fn import_container(&self, moved: &ContainerImport) -> Result<()> {
         let (containers, id) = (&self.node.engine.containers, moved.request.id.as_str());
         let dir = self.docker.dir.container(id);
         let log = Box::new(move |to: &mut dyn std::io::Write| {
             logs::copy(&dir, to).map_err(|error| std::io::Error::other(chain(&error)))
         });
-        let created = containers.import(moved.request.clone(), log).await.map_err(failed("make it"))?;
+        let created = containers.import(moved.request.clone(), log).await.map_err(failed("create it"))?;
         for warning in created.warnings {
             self.reports.report(format!("{}: {warning}", moved.request.name));
         }
@@ -150,13 +152,13 @@ impl Run<'_> {
             return Ok(());
         }
         for other in self.all.iter().filter(|other| moved.awaits.contains(&other.request.id)) {
-            // With a circle of dependencies, the other one is not there yet.
+            // In a dependency cycle, the other container does not exist yet.
             if containers.get(other.request.id.as_str()).is_ok() {
                 self.until_it_works(other, Duration::ZERO).await?;
             }
         }
         match containers.start(id).await.map_err(failed("start it")) {
-            // Nobody has seen that it worked under Docker.
+            // Not fatal, because the container was already crash-looping under Docker.
             Err(error) if moved.status == ContainerStatus::Restarting => {
                 self.reports.report(format!("{}: {}", moved.request.name, chain(&error)))
             }
@@ -170,7 +172,7 @@ impl Run<'_> {
             .version
             .as_ref()
             .map(|_| format!(" after {:.1} s", self.stopped.elapsed().as_secs_f64()));
-        self.reports.report(format!("{} runs{}.", moved.request.name, away.unwrap_or_default()));
+        self.reports.report(format!("Started {}{}.", moved.request.name, away.unwrap_or_default()));
         Ok(())
     }
 
@@ -178,19 +180,22 @@ impl Run<'_> {
         self.until_it_works(moved, MIN_UPTIME).await
     }
 
-    /// Waits until a container works as it did under Docker. What a stopped Docker had is only told about: it may not have worked.
+    /// Waits until a container is running and, if it was healthy under Docker, healthy.
+    ///
+    /// If Docker was stopped, failures are only reported, because the container may not have worked before
+    /// either.
     async fn until_it_works(&self, moved: &ContainerImport, steady: Duration) -> Result<()> {
         let (containers, id, name) =
             (&self.node.engine.containers, moved.request.id.as_str(), &moved.request.name);
         let (begun, mut starts) = (Instant::now(), 0);
         loop {
-            let view = containers.get(id).map_err(failed(format!("look at container {name}")))?;
+            let view = containers.get(id).map_err(failed(format!("inspect container {name}")))?;
             let Some(trouble) = problem(&view, moved, steady) else { return Ok(()) };
             let has_ended = view.state.status == ContainerStatus::Exited;
             if begun.elapsed() > SETTLE_TIMEOUT + moved.recovery.unwrap_or_default()
                 || has_ended && starts == START_RETRIES
             {
-                let error: Error = failed(format!("container {name} does not work"))(trouble);
+                let error: Error = failed(format!("run container {name}"))(trouble);
                 if self.docker.version.is_some() {
                     return Err(error);
                 }
@@ -211,7 +216,7 @@ impl Run<'_> {
     }
 }
 
-/// Why a container does not count as working yet.
+/// Returns the reason why a container is not ready, or `None` if it is.
 fn problem(view: &ContainerView, moved: &ContainerImport, steady: Duration) -> Option<String> {
     let state = &view.state;
     let has_run =
@@ -221,14 +226,14 @@ fn problem(view: &ContainerView, moved: &ContainerImport, steady: Duration) -> O
         .as_ref()
         .filter(|health| moved.recovery.is_some() && health.status != HealthStatus::Healthy);
     match state.status {
-        // It has done its work.
+        // The container ran to completion.
         ContainerStatus::Exited if state.exit_code == 0 => None,
         ContainerStatus::Paused => None,
         ContainerStatus::Running if has_run => health.map(|health| {
             let said = health.log.last().map(|check| check.output.trim()).unwrap_or_default();
-            format!("it does not become healthy; the last check said: {said}")
+            format!("it did not become healthy; last health check output: {said}")
         }),
-        _ if state.error.is_empty() => Some(format!("it ends with exit code {}", state.exit_code)),
+        _ if state.error.is_empty() => Some(format!("it exited with code {}", state.exit_code)),
         _ => Some(state.error.clone()),
     }
 }

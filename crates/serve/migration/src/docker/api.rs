@@ -1,4 +1,4 @@
-//! The API of a running Docker. Paths have no version, so Docker answers in its newest form.
+//! Minimal Docker Engine API client. Paths are unversioned, so Docker responds with its latest API version.
 
 use super::data_root::DataRoot;
 use super::swarm::{self, SwarmInfo};
@@ -19,10 +19,10 @@ use std::time::Duration;
 use tokio::io::AsyncRead;
 use tokio::net::UnixStream;
 
-/// How long Docker may take to describe or start something.
+/// Timeout for inspect and start requests.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The client of one Docker.
+/// Client for a Docker daemon's Unix socket.
 #[derive(Debug, Clone)]
 pub struct Api {
     socket: PathBuf,
@@ -53,12 +53,13 @@ impl Api {
         Self { socket: socket.to_owned() }
     }
 
-    /// Whether somebody listens, and answers.
+    /// Returns whether the daemon responds to a ping.
     pub async fn answers(&self) -> bool {
         self.call(Method::GET, "/_ping", Duration::from_secs(5)).await.is_ok_and(|answer| answer.is_some())
     }
 
-    /// What Docker tells of itself; `None` if nobody listens. `own` is the id of this daemon.
+    /// Reads the inventory, or returns `None` if nothing is listening on the socket. `own` is the ID of this
+    /// Gantry daemon.
     pub async fn inventory(&self, own: &str) -> Result<Option<Inventory>> {
         if UnixStream::connect(&self.socket).await.is_err() {
             return Ok(None);
@@ -68,9 +69,12 @@ impl Api {
         if info.id == own || !dir.is_dockers() {
             let (socket, root) = (self.socket.display(), dir.root.display());
             return Err(Error::Refused(match info.id == own {
-                true => format!("Gantry itself answers at {socket}: name Docker's socket with --from"),
+                true => format!("{socket} is served by Gantry itself; specify Docker's socket with --from"),
                 false => {
-                    format!("the daemon at {socket} keeps its data in {root}, where Gantry sees no Docker")
+                    format!(
+                        "the daemon at {socket} reports the data directory {root}, but no Docker data was \
+                         found there"
+                    )
                 }
             }));
         }
@@ -109,24 +113,25 @@ impl Api {
         Ok(())
     }
 
-    /// Reads a document that must exist.
+    /// Fetches a JSON document, treating 404 as an error.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        self.find(path).await?.ok_or_else(|| failed(format!("ask Docker for {path}"))("not found"))
+        self.find(path).await?.ok_or_else(|| failed(format!("fetch {path} from Docker"))("not found"))
     }
 
-    /// Reads a document; `None` if Docker does not have it.
+    /// Fetches a JSON document, returning `None` on 404.
     pub async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>> {
         let body = self.call(Method::GET, path, REQUEST_TIMEOUT).await?;
         let read = body.map(|body| serde_json::from_slice(&body)).transpose();
-        read.map_err(failed(format!("read Docker's answer to {path}")))
+        read.map_err(failed(format!("parse Docker's response to {path}")))
     }
 
-    /// Tells Docker to `start`, `stop` or `pause` a container. One that is so already, or is gone, is no error.
+    /// Sends a `start`, `stop` or `pause` request. Succeeds if the container is already in that state or no
+    /// longer exists.
     pub async fn container_action(&self, container: &str, operation: &str, timeout: Duration) -> Result<()> {
         self.call(Method::POST, &format!("/containers/{container}/{operation}"), timeout).await.map(drop)
     }
 
-    /// The archive of an image, as `docker save` writes it.
+    /// Streams an image archive in `docker save` format.
     pub async fn save(&self, image: &str) -> Result<impl AsyncRead + Send + Unpin + 'static + use<>> {
         let operation = format!("get image {image} from Docker");
         let answer =
@@ -136,16 +141,16 @@ impl Api {
     }
 
     async fn call(&self, method: Method, path: &str, timeout: Duration) -> Result<Option<Bytes>> {
-        let operation = format!("ask Docker at {} to {method} {path}", self.socket.display());
+        let operation = format!("call Docker at {} ({method} {path})", self.socket.display());
         let whole = async {
             let Some(answer) = self.send(method, path).await? else { return Ok(None) };
             answer.into_body().collect().await.map(|body| Some(body.to_bytes())).map_err(io::Error::other)
         };
-        let late = |_| io::Error::other(format!("no answer within {} s", timeout.as_secs()));
+        let late = |_| io::Error::other(format!("no response within {} s", timeout.as_secs()));
         tokio::time::timeout(timeout, whole).await.map_err(late).flatten().map_err(failed(operation))
     }
 
-    /// The answer if it is a success; `None` for "not found".
+    /// Sends a request and returns the successful response, or `None` on 404.
     async fn send(&self, method: Method, path: &str) -> io::Result<Option<Response<Incoming>>> {
         let stream = UnixStream::connect(&self.socket).await?;
         let request = http::Request::builder().method(method).uri(path).header(http::header::HOST, "docker");

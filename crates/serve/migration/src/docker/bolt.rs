@@ -1,25 +1,26 @@
-//! Reads a database of bbolt, in which Docker and containerd keep their records.
+//! Read-only parser for bbolt, the metadata database of Docker and containerd.
 //!
-//! The file consists of pages. The first two name the root of a B+ tree, and the one of the later transaction counts. A value
-//! may be a bucket: a further tree, whose only page stands in the value itself if it is small. Numbers have the host's order.
+//! A database is a sequence of pages. The first two are meta pages that point to the root of a B+ tree, and
+//! the one with the higher transaction ID is current. A value can be a nested bucket with its own tree,
+//! stored inline if it is small. Integers use native byte order.
 
 use crate::error::{Result, on};
 use std::collections::BTreeMap;
 use std::path::Path;
 
 const MAGIC: u32 = 0xED0C_DAED;
-/// Bytes of a page's header, of an element's, and of a bucket's.
+/// Size in bytes of page, element and bucket headers.
 const HEADER_LEN: usize = 16;
 const BRANCH: u16 = 1;
 const LEAF: u16 = 2;
 /// Bytes of a meta page that its checksum covers.
 const META_LEN: usize = 56;
-/// No honest file nests trees and buckets deeper.
+/// Maximum nesting depth of trees and buckets. Only a corrupt file exceeds it.
 const MAX_DEPTH: usize = 64;
-/// So many times a file is read that changes meanwhile.
+/// Maximum number of attempts to read a file that is being modified concurrently.
 const MAX_READ_ATTEMPTS: usize = 20;
 
-/// A bucket with all that it holds.
+/// A fully loaded bucket, including its nested buckets.
 #[derive(Debug, Default)]
 pub struct Bucket {
     pub values: BTreeMap<String, Vec<u8>>,
@@ -27,7 +28,7 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// The bucket at the end of a path.
+    /// Returns the nested bucket at `path`.
     pub fn at(&self, path: &[&str]) -> Option<&Bucket> {
         path.iter().try_fold(self, |bucket, name| bucket.buckets.get(*name))
     }
@@ -37,17 +38,20 @@ impl Bucket {
     }
 }
 
-/// Reads the whole file. Its owner may be writing: pages of a transaction are used again only after a later one.
+/// Reads a whole database, retrying if a transaction commits during the read.
+///
+/// This is safe with a concurrent writer because bbolt reuses a transaction's pages only after a later
+/// commit.
 pub fn read(path: &Path) -> Result<Bucket> {
     let mut bytes = crate::files::read(path)?;
     for _ in 0..MAX_READ_ATTEMPTS {
         let again = crate::files::read(path)?;
         if newest(&again) == newest(&bytes) {
-            return parse(&bytes).ok_or_else(|| on("read", path)("it is no whole database of bbolt"));
+            return parse(&bytes).ok_or_else(|| on("read", path)("not a valid bbolt database"));
         }
         bytes = again;
     }
-    Err(on("read", path)("it changes all the time"))
+    Err(on("read", path)("the file keeps changing"))
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -69,7 +73,7 @@ fn long(bytes: &[u8], at: usize) -> Option<u64> {
     field(bytes, at).map(u64::from_ne_bytes)
 }
 
-/// FNV-1a.
+/// Computes the 64-bit FNV-1a hash.
 fn checksum(bytes: &[u8]) -> u64 {
     bytes
         .iter()
@@ -104,12 +108,13 @@ fn parse(file: &[u8]) -> Option<Bucket> {
 struct Pages<'f> {
     file: &'f [u8],
     page_size: usize,
-    /// So many more the file can hold. Pages that refer to each other in a circle use them up.
+    /// Remaining element budget, derived from the file size. Bounds the traversal if pages form a cycle.
     elements: usize,
 }
 
 impl<'f> Pages<'f> {
-    /// A page and all behind it, because long values run over its end.
+    /// Returns the file contents from the start of a page onward, since large values overflow into the
+    /// following pages.
     fn page(&self, number: u64) -> Option<&'f [u8]> {
         self.file.get(usize::try_from(number).ok()?.checked_mul(self.page_size)?..)
     }
@@ -147,7 +152,7 @@ mod tests {
     use super::*;
     use std::io::Read;
 
-    /// The networks of Docker 28.5.2.
+    /// Returns a network database written by Docker 28.5.2.
     fn sample() -> Vec<u8> {
         let mut bytes = Vec::new();
         let packed = include_bytes!("../../tests/local-kv.db.gz");

@@ -1,7 +1,8 @@
-//! Docker's classic store: records below `image/DRIVER`, and files below `DRIVER`.
+//! Docker's classic (graph driver) image store, with metadata in `image/DRIVER` and layer contents in
+//! `DRIVER`.
 //!
-//! It keeps no tar of a layer, but the unpacked files, and all other bytes of the tar in the format of tar-split. Together they
-//! give the same tar again, and so the same digest.
+//! Layers are stored unpacked, with the remaining bytes of each tarball in tar-split format. Combining the
+//! two reproduces the original tarball and its digest.
 
 use super::data_root::DataRoot;
 use super::store::{Content, Image, Layer, configuration};
@@ -21,14 +22,14 @@ use std::path::{Path, PathBuf};
 
 pub struct Classic {
     records: PathBuf,
-    /// The folder of the layers, if they are plain folders of overlayfs.
+    /// Root directory of the layers, or `None` if the driver is not `overlay2`.
     overlay: Option<PathBuf>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Repositories {
-    /// For each repository: names, and the ids that they lead to.
+    /// Image IDs by repository and reference.
     repositories: BTreeMap<String, BTreeMap<String, String>>,
 }
 
@@ -88,14 +89,14 @@ impl Classic {
     }
 }
 
-/// An entry of tar-split. Byte strings are in base64.
+/// A tar-split entry. Byte strings are base64-encoded.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Entry {
-    /// 1: the content of a file; 2: the bytes in `payload`.
+    /// Entry type: 1 for file contents, 2 for the raw bytes in `payload`.
     r#type: u8,
     name: String,
-    /// In place of a name that is no UTF-8.
+    /// Used instead of `name` if the name is not valid UTF-8.
     name_raw: Option<String>,
     size: u64,
     payload: Option<String>,
@@ -119,7 +120,7 @@ fn pieces(headers: &Path) -> io::Result<impl Iterator<Item = io::Result<TarSegme
     }))
 }
 
-/// The tar of a layer, and its length.
+/// Reassembles a layer tarball and returns its length and a reader.
 pub fn assemble(headers: &Path, files: &Path) -> Result<(u64, Box<dyn Read>)> {
     let length = |piece: TarSegment| match piece {
         TarSegment::Bytes(bytes) => bytes.len() as u64,
@@ -136,7 +137,7 @@ pub fn assemble(headers: &Path, files: &Path) -> Result<(u64, Box<dyn Read>)> {
 
 struct Tar<P> {
     pieces: P,
-    /// Names come from an image, so they are resolved beneath the layer.
+    /// Layer directory. Paths come from an untrusted image and must not escape it.
     root: Root,
     piece: Box<dyn Read>,
 }

@@ -1,4 +1,4 @@
-//! Docker's containerd store: blobs as registries have them, and records in the namespace `moby`.
+//! Docker's containerd image store, with blobs in registry format and metadata in the `moby` namespace.
 
 use super::bolt::{self, Bucket};
 use super::data_root::DataRoot;
@@ -12,13 +12,13 @@ use gantry_model::reference::Reference;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// The snapshotter whose layers are folders of overlayfs.
+/// Name of the overlayfs snapshotter.
 pub const OVERLAY: &str = "overlayfs";
 const RECORDS: &str = "io.containerd.metadata.v1.bolt/meta.db";
 const SNAPSHOTS: &str = "io.containerd.snapshotter.v1.overlayfs";
-/// A blob that came from a registry has a label that begins like this.
+/// Prefix of the label that marks a blob as pulled from a registry.
 const SOURCE_LABEL_PREFIX: &str = "containerd.io/distribution.source.";
-/// So many indexes may lie above a manifest.
+/// Maximum nesting depth of image indexes.
 const MAX_INDEX_DEPTH: usize = 4;
 
 pub struct Containerd {
@@ -27,10 +27,10 @@ pub struct Containerd {
     snapshots: Bucket,
 }
 
-/// The folder of the system's containerd.
+/// Returns the root directory of the system-wide containerd.
 fn system_root() -> PathBuf {
     let settings = std::fs::read_to_string("/etc/containerd/config.toml").unwrap_or_default();
-    // The key stands before the first table.
+    // `root` is a top-level key, so it precedes the first TOML table.
     let mut top = settings.lines().map(str::trim).take_while(|line| !line.starts_with('['));
     let root = top.find_map(|line| {
         line.strip_prefix("root")?.trim_start().strip_prefix('=')?.split(['"', '\'']).nth(1)
@@ -39,7 +39,7 @@ fn system_root() -> PathBuf {
 }
 
 impl Containerd {
-    /// Docker has its own containerd, or uses the system's.
+    /// Opens the store at `given` or, by default, that of the Docker-managed or system-wide containerd.
     pub fn open(dir: &DataRoot, snapshotter: &str, given: Option<PathBuf>) -> Result<Self> {
         let places =
             given.map_or_else(|| vec![dir.root.join("containerd/daemon"), system_root()], |root| vec![root]);
@@ -51,7 +51,8 @@ impl Containerd {
         let Some((root, records)) = found.into_iter().next() else {
             let places: Vec<String> = places.iter().map(|place| place.display().to_string()).collect();
             return Err(Error::Refused(format!(
-                "Docker keeps its images in containerd, which is not in {}: name its folder with --containerd-root",
+                "cannot find Docker's containerd image store in {}; specify its directory with \
+                 --containerd-root",
                 places.join(" or ")
             )));
         };
@@ -88,7 +89,7 @@ impl Containerd {
             match platforms.first_mut() {
                 Some((_, best)) => best.names = names,
                 None => {
-                    let lacks = || "containerd lacks some of its layers: pull it again".to_owned();
+                    let lacks = || "some of its layers are missing from containerd; pull it again".to_owned();
                     let reason = read.map_or_else(|error| gantry_model::error::chain(&error), |()| lacks());
                     unreadable.extend(names.first().map(|name| (name.familiar(), reason)));
                 }
@@ -103,7 +104,8 @@ impl Containerd {
         labels.is_some_and(|labels| labels.values.keys().any(|key| key.starts_with(SOURCE_LABEL_PREFIX)))
     }
 
-    /// Adds the whole images below a manifest or index, each with how well it suits this host.
+    /// Collects the complete images under a manifest or index, ranked by how well they match the host
+    /// platform.
     fn add_platforms(
         &self,
         at: &Descriptor,

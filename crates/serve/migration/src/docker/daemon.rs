@@ -1,8 +1,9 @@
-//! Docker's daemon: how it is stopped, kept from starting, and started again.
+//! Stopping, blocking and restarting dockerd.
 //!
-//! Both engines must never run the same container, because they would write to the same volume. So a latch keeps dockerd from
-//! starting, whoever asks for it: a file stands where it needs an empty folder, and it gives up before it looks at a container.
-//! Where systemd runs Docker, its units also get a condition, so that they rest and do not fail.
+//! Docker and Gantry must never run the same container, because both copies would write to the same volumes.
+//! To block dockerd however it is launched, a regular file (the start blocker) is placed where it expects a
+//! directory, which makes it exit before it loads any container. Under systemd, Docker's units also get a
+//! condition so that they are skipped instead of failing.
 
 use super::api::Api;
 use super::data_root::DataRoot;
@@ -20,34 +21,34 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Docker's folder for plug-ins that are being installed.
+/// Path of the start blocker, normally Docker's staging directory for plugin installations.
 const START_BLOCKER: &str = "plugins/tmp";
 const START_BLOCKER_TEXT: &str = "Gantry runs this Docker's containers, and this file keeps Docker from starting.\n\
     `gantry migrate --back` gives them back.\n";
 const UNIT: &str = "docker.service";
-/// How long the daemon may take to end or to answer.
+/// Timeout for dockerd to exit or become ready.
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// So many times the daemon is started if it ends at once.
+/// Maximum number of start attempts if dockerd exits immediately.
 const MAX_START_ATTEMPTS: usize = 3;
 
-/// The daemon of one Docker.
+/// A dockerd instance, with the information needed to stop and restart it.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Daemon {
-    /// Where its clients look for it.
+    /// Path of the API socket.
     pub socket: Option<PathBuf>,
-    /// Its process when the migration began; `None` if it was stopped.
+    /// The dockerd process at the start of the migration, or `None` if it was stopped.
     process: Option<Process>,
-    /// Its units, if systemd runs it: the sockets, then the service.
+    /// systemd socket units, followed by the service unit. Empty if systemd does not manage dockerd.
     units: Vec<String>,
-    /// Those of them that were active. A socket may be, although the daemon rests.
+    /// Subset of `units` that was active. A socket unit can be active while dockerd is stopped.
     active: Vec<String>,
-    /// Running units that systemd would stop together with it.
+    /// Active units that systemd would stop along with Docker.
     #[serde(skip)]
     pub dependents: Vec<String>,
 }
 
-/// A process, with all that is needed to start one like it.
+/// Identity and launch parameters of a process.
 #[derive(Clone, Serialize, Deserialize)]
 struct Process {
     pid: i32,
@@ -61,10 +62,15 @@ struct Process {
 }
 
 impl Daemon {
-    /// Finds the daemon of a folder. A stopped one has units only if the folder is the system's. Blocks.
+    /// Finds the daemon that owns a data root. Performs blocking I/O.
+    ///
+    /// A stopped daemon is associated with systemd units only if `dir` is the system's default data root.
     pub fn find(dir: &DataRoot, socket: Option<PathBuf>, runs: bool, is_usual: bool) -> Result<Self> {
         let unseen = || {
-            Error::Refused(format!("Docker answers, but no process here has {} open", dir.lock().display()))
+            Error::Refused(format!(
+                "cannot find the dockerd process: Docker responds, but no visible process has {} open",
+                dir.lock().display()
+            ))
         };
         let process = runs.then(|| Process::holding(&dir.lock()).ok_or_else(unseen)).transpose()?;
         let service = match &process {
@@ -85,7 +91,7 @@ impl Daemon {
         Ok(Self { socket, process, units, active, dependents })
     }
 
-    /// Whether one of its arguments holds this text.
+    /// Returns whether any dockerd command-line argument contains `text`.
     pub fn has_argument(&self, text: &str) -> bool {
         self.process
             .iter()
@@ -97,40 +103,41 @@ impl Daemon {
         self.process.is_some()
     }
 
-    /// Keeps the daemon from starting. One that runs goes on. Blocks.
+    /// Prevents dockerd from starting, without affecting a running instance. Performs blocking I/O.
     pub fn block_start(&self, dir: &DataRoot) -> Result<()> {
         for path in self.units.iter().map(|unit| drop_in(unit)) {
             let text = format!(
-                "# Gantry has taken over from Docker. Without this file, Docker starts again.\n[Unit]\nConditionPathExists=!{}\n",
+                "# Gantry has taken over from Docker. Without this file, Docker starts \
+                 again.\n[Unit]\nConditionPathExists=!{}\n",
                 path.display()
             );
             std::fs::create_dir_all(path.parent().unwrap_or(&path))
-                .map_err(on("make the folder of", &path))?;
+                .map_err(on("create the parent directory of", &path))?;
             files::replace(&path, text.as_bytes())?;
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644))
-                .map_err(on("open to all", &path))?;
+                .map_err(on("set permissions on", &path))?;
         }
         self.run_systemctl(&["daemon-reload"], &[])?;
         let latch = dir.root.join(START_BLOCKER);
         files::remove(&latch)?;
         std::fs::create_dir_all(latch.parent().unwrap_or(&latch))
-            .map_err(on("make the folder of", &latch))?;
+            .map_err(on("create the parent directory of", &latch))?;
         files::replace(&latch, START_BLOCKER_TEXT.as_bytes())
     }
 
-    /// Lets the daemon start again. systemd starts the units that were active. Blocks.
+    /// Allows dockerd to start again and starts the previously active systemd units. Performs blocking I/O.
     pub fn release(&self, dir: &DataRoot) -> Result<()> {
         unblock_start(dir)?;
         for path in self.units.iter().map(|unit| drop_in(unit)) {
             files::remove(&path)?;
-            // The folder stays if it has other files.
+            // Fails harmlessly if the directory contains other drop-ins.
             let _kept = std::fs::remove_dir(path.parent().unwrap_or(&path));
         }
         self.run_systemctl(&["daemon-reload"], &[])?;
         if self.active.is_empty() { Ok(()) } else { self.run_systemctl(&["start"], &self.active) }
     }
 
-    /// Stops the daemon, and waits until it has ended. Blocks.
+    /// Stops dockerd and blocks until it has exited.
     pub fn stop(&self, dir: &DataRoot) -> Result<()> {
         self.run_systemctl(&["stop"], &self.units)?;
         if let Some(running) = &self.process
@@ -144,19 +151,19 @@ impl Daemon {
         while self.is_busy(dir) {
             if begun.elapsed() > DAEMON_TIMEOUT {
                 return Err(failed("stop Docker")(format!(
-                    "it still runs after {} s",
+                    "still running after {} s",
                     DAEMON_TIMEOUT.as_secs()
                 )));
             }
             std::thread::sleep(POLL_INTERVAL);
         }
-        // Somebody may have started one in the last moment.
-        dir.running_container()?.map_or(Ok(()), |name| {
-            Err(failed("stop Docker")(format!("its container {name} runs on without it")))
-        })
+        // A container may have been started just before the shutdown.
+        dir.running_container()?
+            .map_or(Ok(()), |name| Err(failed("stop Docker")(format!("container {name} is still running"))))
     }
 
-    /// Starts the daemon as it was started before, unless systemd does that, and waits until it answers.
+    /// Relaunches dockerd with its original parameters, unless systemd manages it, and waits until it
+    /// responds.
     pub async fn start(&self, dir: &DataRoot, api: &Api) -> Result<()> {
         let Some(process) = &self.process else { return Ok(()) };
 
@@ -169,7 +176,9 @@ impl Daemon {
                     .log
                     .as_ref()
                     .map_or_else(|| "its log".to_owned(), |log| log.display().to_string());
-                return Err(failed("start Docker")(format!("it does not answer; {log} may say why")));
+                return Err(failed("start Docker")(format!(
+                    "the daemon is not responding; see {log} for details"
+                )));
             }
             if is_gone {
                 let mut child = process.start().map_err(on("start", &process.program))?;
@@ -197,7 +206,7 @@ pub fn is_start_blocked(dir: &DataRoot) -> bool {
     dir.root.join(START_BLOCKER).is_file()
 }
 
-/// Removes the latch. Docker makes its folder anew.
+/// Removes the start blocker. Docker recreates the directory on its next start.
 pub fn unblock_start(dir: &DataRoot) -> Result<()> {
     if is_start_blocked(dir) { files::remove(&dir.root.join(START_BLOCKER)) } else { Ok(()) }
 }
@@ -216,18 +225,18 @@ fn systemctl(words: &[&str]) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// The words of a unit's properties.
+/// Returns the values of the given unit properties, split on whitespace.
 fn property(unit: &str, names: &str) -> Vec<String> {
     let told = systemctl(&["show", "--value", "--property", names, "--", unit]).unwrap_or_default();
     told.split_whitespace().map(str::to_owned).collect()
 }
 
 impl Process {
-    /// The other process that has this file open.
+    /// Finds a process other than this one that has `file` open.
     fn holding(file: &Path) -> Option<Self> {
         let identity = |path: &Path| rustix::fs::stat(path).ok().map(|stat| (stat.st_dev, stat.st_ino));
         let wanted = identity(file)?;
-        // A Docker in a container may have a file of the same name.
+        // Compare inodes too, because a containerized Docker may have a different file at the same path.
         let is_it =
             |fd: &PathBuf| fd.read_link().is_ok_and(|path| path == file) && identity(fd) == Some(wanted);
         let all = files::list(Path::new("/proc")).ok()?.into_iter();
@@ -242,7 +251,7 @@ impl Process {
             words.map(|word| OsString::from_vec(word.to_vec())).collect::<Vec<_>>()
         };
         let program = dir.join("exe").read_link().ok()?;
-        // The package was upgraded while the process ran.
+        // The kernel appends this suffix if a package upgrade replaced the executable.
         let replaced = program.to_str().and_then(|path| path.strip_suffix(" (deleted)")).map(PathBuf::from);
         Some(Self {
             pid,
@@ -255,18 +264,19 @@ impl Process {
         })
     }
 
-    /// One that has ended and waits for its parent has no program any more.
+    /// Returns whether the process is still running. Zombies are detected by their missing `exe` symlink.
     fn is_alive(&self) -> bool {
         process::start_time(self.pid) == self.started
             && std::fs::read_link(format!("/proc/{}/exe", self.pid)).is_ok()
     }
 
-    /// The service whose main process this is. A daemon that somebody started by hand may be in the cgroup of any service.
+    /// Returns the systemd service that has this process as its `MainPID`. The cgroup alone is not enough,
+    /// because a manually started daemon can be in any service's cgroup.
     fn unit(&self) -> Option<String> {
         let cgroups = std::fs::read_to_string(format!("/proc/{}/cgroup", self.pid)).ok()?;
         let mut units =
             cgroups.lines().filter_map(|line| line.rsplit('/').find(|part| part.ends_with(".service")));
-        // A transient unit is gone once it is stopped.
+        // Transient units disappear when stopped and cannot be restarted.
         units
             .find(|unit| {
                 property(unit, "MainPID") == [self.pid.to_string()] && property(unit, "Transient") != ["yes"]

@@ -1,4 +1,4 @@
-//! Docker's data folder, and the inventory of a stopped Docker.
+//! Layout of Docker's data root, and offline inventory of a stopped Docker.
 
 use super::swarm::Swarm;
 use super::{Container, Inventory, MountPoint, Volume, bolt};
@@ -15,19 +15,19 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// The keys of networks begin like this.
+/// Key prefix of network records in libnetwork's database.
 const NETWORK_KEY_PREFIX: &str = "docker/network/v1.0/network/";
-/// libnetwork puts a counter before each value.
+/// Size in bytes of the counter that libnetwork prepends to each value.
 const COUNTER_LEN: usize = 8;
 
-/// The data folder of a Docker.
+/// Docker's data directory, usually `/var/lib/docker`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct DataRoot {
     pub root: PathBuf,
 }
 
-/// What `config.v2.json` has in another form than an inspection.
+/// Fields of `config.v2.json` that differ from the inspect format.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct StoredContainer {
@@ -50,7 +50,7 @@ impl DataRoot {
         Self { root: std::fs::canonicalize(&root).unwrap_or_else(|_| root.as_ref().to_owned()) }
     }
 
-    /// The database that every Docker has, and locks while it runs.
+    /// Returns the path of the volume database, which always exists and is locked while dockerd runs.
     pub fn lock(&self) -> PathBuf {
         self.root.join("volumes/metadata.db")
     }
@@ -59,7 +59,7 @@ impl DataRoot {
         self.lock().is_file()
     }
 
-    /// Whether a daemon runs in it.
+    /// Returns whether a running dockerd is using this directory.
     pub fn is_in_use(&self) -> bool {
         let taken = |file| rustix::fs::flock(file, FlockOperation::NonBlockingLockShared).is_err();
         std::fs::File::open(self.lock()).is_ok_and(taken)
@@ -69,12 +69,12 @@ impl DataRoot {
         self.root.join("containers").join(id)
     }
 
-    /// The content of a volume.
+    /// Returns the data directory of a volume.
     pub fn volume(&self, name: &str) -> PathBuf {
         self.root.join("volumes").join(name).join("_data")
     }
 
-    /// Adds what an inspection does not tell: whether it is a task, and which MAC addresses the user asked for.
+    /// Fills in the fields that inspect responses lack: the swarm task flag and user-requested MAC addresses.
     pub fn add_stored_fields(&self, container: &mut Container) {
         let Ok(filed) = read_container(&self.container(&container.id)) else { return };
         container.is_task = filed.is_task;
@@ -85,7 +85,8 @@ impl DataRoot {
         }
     }
 
-    /// The name of a container that still runs. With `live-restore`, containers outlive their daemon. Blocks.
+    /// Returns the name of any container that is still running, as happens with `live-restore`. Performs
+    /// blocking I/O.
     pub fn running_container(&self) -> Result<Option<String>> {
         let runs = |dir: &PathBuf| {
             let filed: Value = files::json(&dir.join("config.v2.json")).ok()?;
@@ -95,7 +96,7 @@ impl DataRoot {
         Ok(files::list(&self.root.join("containers"))?.iter().find_map(runs))
     }
 
-    /// Reads what a stopped Docker has. Blocks.
+    /// Reads the inventory of a stopped Docker. Performs blocking I/O.
     pub fn inventory(self) -> Result<Inventory> {
         let mut docker =
             Inventory { networks: self.networks()?, volumes: self.volumes()?, ..Inventory::default() };
@@ -107,26 +108,29 @@ impl DataRoot {
         }
         if let Some(name) = self.running_container()? {
             return Err(Error::Refused(format!(
-                "Docker is stopped, but its container {name} runs on: start Docker, so that it can be asked to stop it"
+                "container {name} is still running although Docker is stopped; start Docker so that the \
+                 container can be stopped"
             )));
         }
-        // A Docker sees only the containers of its present store.
+        // Docker ignores containers that were created with a different storage driver.
         let newest = docker.containers.iter().max_by_key(|container| container.created);
         docker.driver = newest.map_or_else(|| self.driver(), |container| container.driver.clone());
         docker.containers.retain(|container| container.driver == docker.driver);
         if self.root.join("swarm/raft").exists() {
-            docker.swarm = Swarm::Closed("a stopped Docker keeps its services encrypted: start it");
+            docker.swarm =
+                Swarm::Closed("services are encrypted while Docker is stopped; start Docker first");
         } else if self.root.join("swarm/docker-state.json").exists() {
             docker.swarm = Swarm::Worker;
         }
-        // Such a Docker works in a folder with a name like `100000.100000`.
+        // With `userns-remap`, the data root has a name such as `100000.100000`.
         let is_ids = |path: &PathBuf| files::name(path).split('.').all(|part| part.parse::<u32>().is_ok());
         docker.shifts_users =
             is_ids(&self.root) || std::fs::metadata(self.lock()).is_ok_and(|lock| owner(&lock) != 0);
         Ok(Inventory { dir: self, ..docker })
     }
 
-    /// The storage driver of a Docker without containers: the classic one that has images, or else containerd's.
+    /// Guesses the storage driver when there are no containers, preferring a classic store with images over
+    /// containerd.
     fn driver(&self) -> String {
         let has_images = |store: &&PathBuf| {
             files::list(&store.join("imagedb/content/sha256")).is_ok_and(|all| !all.is_empty())
@@ -180,7 +184,7 @@ fn owner(file: &std::fs::Metadata) -> u32 {
     std::os::unix::fs::MetadataExt::uid(file)
 }
 
-/// Whether a process is that of a container. After a crash of the machine, the number is somebody else's.
+/// Returns whether `pid` belongs to the container. The PID may have been reused after a host crash.
 fn is_alive(pid: i64, container: &str) -> bool {
     std::fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|cgroups| cgroups.contains(container))
 }
@@ -196,7 +200,7 @@ fn read_container(dir: &Path) -> Result<Container> {
 }
 
 impl StoredContainer {
-    /// What the container would be after Docker's next start.
+    /// Returns the status that the container would have after Docker's next start.
     fn status(&self, container: &Container) -> ContainerStatus {
         let starts = match container.host_config.restart_policy.name.as_str() {
             "always" => true,
@@ -215,7 +219,7 @@ impl StoredContainer {
     }
 }
 
-/// A network as libnetwork keeps it. The parts about addresses are JSON within JSON.
+/// A libnetwork network record. The IPAM fields are strings that contain JSON.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct StoredNetwork {
@@ -267,7 +271,7 @@ impl StoredNetwork {
     }
 }
 
-/// The subnets of one family, from what was asked and what was given.
+/// Merges the requested and the allocated subnets of one address family.
 fn subnets(asked: &str, given: &str) -> Vec<IpamConfig> {
     let inner = |text: &str| serde_json::from_str::<Value>(text).unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();

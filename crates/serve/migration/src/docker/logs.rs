@@ -1,7 +1,7 @@
-//! The log of one of Docker's containers, in the format of the driver `json-file`.
+//! Exports a Docker container's log in `json-file` format.
 //!
-//! The driver `local` has another format: messages of protobuf, each with its length before and after it. Docker also keeps the
-//! end of a log in that format if the driver sends it elsewhere.
+//! Logs of the `local` driver are converted. They consist of protobuf messages, each preceded and followed by
+//! its length. Docker uses the same format for its local cache of logs sent to a remote driver.
 
 use crate::error::{Result, on};
 use crate::files;
@@ -10,23 +10,23 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-/// So much of a log's end is taken over. Gantry keeps as much by default.
+/// Maximum number of bytes imported from the tail of a log. Matches Gantry's default retention.
 pub const MAX_IMPORT_BYTES: u64 = 100 << 20;
-/// A compressed file counts as so many times its size.
+/// Assumed ratio for estimating the uncompressed size of a rotated file.
 const COMPRESSION_RATIO: u64 = 10;
-/// Docker cuts messages at 16 KiB.
+/// Sanity limit on the message size. Docker splits messages at 16 KiB.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
 
-/// One file of a log.
+/// A current or rotated log file.
 struct Part {
     path: PathBuf,
     is_json: bool,
     is_packed: bool,
-    /// Bytes of it that are taken, from its end.
+    /// Number of bytes to import from the tail of the file.
     size: u64,
 }
 
-/// A message of the driver `local`.
+/// A log entry of the `local` driver.
 #[derive(Message)]
 struct Entry {
     #[prost(string, tag = "1")]
@@ -45,7 +45,7 @@ struct Partial {
     last: bool,
 }
 
-/// The files that are taken, the oldest first.
+/// Returns the log files to import, oldest first.
 fn parts(dir: &Path) -> Vec<Part> {
     let json = format!("{}-json.log", files::name(dir));
     let names = [json.as_str(), "local-logs/container.log", "container-cached.log"];
@@ -57,7 +57,7 @@ fn parts(dir: &Path) -> Vec<Part> {
         let found = forms.find_map(|(path, is_packed)| Some((path.metadata().ok()?.len(), path, is_packed)));
         let Some((length, path, is_packed)) = found.filter(|_| left > 0) else { break };
         let (size, is_json) = (if is_packed { length * COMPRESSION_RATIO } else { length }, name == json);
-        // Only lines of JSON can be read from the middle of a file.
+        // Only uncompressed JSON lines can be read from an arbitrary offset.
         let size = if is_json && !is_packed { size.min(left) } else { size };
         left = left.saturating_sub(size);
         parts.push(Part { path, is_json, is_packed, size });
@@ -66,12 +66,12 @@ fn parts(dir: &Path) -> Vec<Part> {
     parts
 }
 
-/// About how many bytes [`copy`] writes.
+/// Estimates how many bytes [`copy`] writes.
 pub fn size(dir: &Path) -> u64 {
     parts(dir).iter().map(|part| part.size).sum()
 }
 
-/// Writes the end of the log in a container's folder. Blocks.
+/// Copies the tail of the log in the container directory `dir` to `to`. Performs blocking I/O.
 pub fn copy(dir: &Path, to: &mut dyn Write) -> Result<()> {
     parts(dir).iter().try_for_each(|part| part.copy(to).map_err(on("copy", &part.path)))
 }
@@ -93,7 +93,7 @@ impl Part {
         if start > 0 {
             from.skip_until(b'\n')?;
         }
-        // A crash may have cut the last line. The next one must not be joined to it.
+        // Drop a final line that a crash truncated, or the next entry would be appended to it.
         let mut line = Vec::new();
         while from.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
             to.write_all(&line)?;
@@ -103,7 +103,7 @@ impl Part {
     }
 }
 
-/// Writes messages of the driver `local` as lines of JSON, up to the first one that is not whole.
+/// Converts `local` driver entries to JSON lines, stopping at the first incomplete entry.
 fn convert(from: &mut dyn Read, to: &mut dyn Write) -> io::Result<()> {
     let mut next = || {
         let mut length = [0; 4];

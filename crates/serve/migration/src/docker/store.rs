@@ -1,4 +1,4 @@
-//! Docker's store of images and layers, in either of its two kinds.
+//! Common interface to Docker's classic and containerd image stores.
 
 use super::classic::{self, Classic};
 use super::containerd::Containerd;
@@ -13,41 +13,42 @@ use std::path::{Path, PathBuf};
 /// An image for one platform.
 #[derive(Debug, Clone)]
 pub struct Image {
-    /// Docker's id. In the containerd store, all platforms of an image have the same; the best one for this host comes first.
+    /// Image ID in Docker. In the containerd store, all platforms of an image share one ID, and the best
+    /// match for this host is listed first.
     pub docker_id: String,
-    /// Gantry's id: the digest of the configuration.
+    /// Image ID in Gantry, which is the config digest.
     pub id: ImageId,
-    /// The configuration's file.
+    /// Path of the image config.
     pub config: PathBuf,
-    /// The manifest and its file, if the store has it.
+    /// Manifest descriptor and path, if the store keeps manifests.
     pub manifest: Option<(Descriptor, PathBuf)>,
-    /// Its tags, and the digests under which a registry has it.
+    /// Tags and repository digests.
     pub names: Vec<Reference>,
-    /// Lowest first.
+    /// Layers, starting with the base layer.
     pub layers: Vec<Layer>,
 }
 
 #[derive(Debug, Clone)]
 pub struct Layer {
     pub chain: Digest,
-    /// Bytes in Docker's store.
+    /// Size in Docker's store, in bytes.
     pub size: u64,
     pub content: Content,
 }
 
-/// Where the tar of a layer comes from.
+/// Source of a layer's tarball.
 #[derive(Debug, Clone)]
 pub enum Content {
     /// A file, usually compressed.
     Blob(PathBuf),
-    /// Its headers and its unpacked files.
+    /// tar-split metadata plus the unpacked files.
     Split { headers: PathBuf, files: PathBuf },
-    /// Only the running Docker can read it.
+    /// A layer that is only accessible through the Docker API.
     Hidden,
 }
 
 impl Image {
-    /// How people know it.
+    /// Returns a display name: a tag if there is one, otherwise a digest reference or the short ID.
     pub fn title(&self) -> String {
         let tagged = self.names.iter().find(|name| name.digest().is_none()).or(self.names.first());
         tagged.map_or_else(|| self.id.short(), Reference::familiar)
@@ -59,7 +60,7 @@ impl Image {
 }
 
 impl Content {
-    /// Opens a layer. Also returns its length.
+    /// Opens the layer and returns its length and a reader.
     pub fn open(&self) -> Result<(u64, Box<dyn Read>)> {
         match self {
             Self::Blob(path) => {
@@ -67,19 +68,21 @@ impl Content {
                 Ok((file.metadata().map_err(on("measure", path))?.len(), Box::new(file)))
             }
             Self::Split { headers, files } => classic::assemble(headers, files),
-            Self::Hidden => Err(crate::error::failed("read a layer")("only Docker can read its store")),
+            Self::Hidden => Err(crate::error::failed("read a layer")(
+                "this storage driver is only readable through the Docker API",
+            )),
         }
     }
 }
 
-/// The store of one Docker.
+/// A Docker image store.
 pub enum Store {
     Classic(Classic),
     Containerd(Containerd),
 }
 
 impl Store {
-    /// Opens the store of this driver. containerd's folder is looked for if it is not given.
+    /// Opens the store used by `driver`. The containerd root is detected if `containerd` is `None`.
     pub fn open(dir: &DataRoot, driver: &str, containerd: Option<PathBuf>) -> Result<Self> {
         match Classic::open(dir, driver) {
             Some(classic) => Ok(Self::Classic(classic)),
@@ -87,7 +90,7 @@ impl Store {
         }
     }
 
-    /// All whole images. Names of the others are added to `unreadable`, with the reason.
+    /// Returns all complete images, and adds the others to `unreadable` as `(name, reason)` pairs.
     pub fn images(&self, unreadable: &mut Vec<(String, String)>) -> Result<Vec<Image>> {
         let mut images = match self {
             Self::Classic(store) => store.images(unreadable)?,
@@ -97,7 +100,7 @@ impl Store {
         Ok(images)
     }
 
-    /// A container's writable layer, if that is a folder of overlayfs.
+    /// Returns a container's writable layer, if it is an overlayfs directory.
     pub fn upper(&self, container: &str) -> Option<PathBuf> {
         let upper = match self {
             Self::Classic(store) => store.upper(container),
@@ -107,7 +110,7 @@ impl Store {
     }
 }
 
-/// Reads a configuration. Also returns the chain ids of its layers.
+/// Reads an image config and computes the chain IDs of its layers.
 pub(super) fn configuration(path: &Path) -> Result<(ImageConfig, Vec<Digest>)> {
     let config: ImageConfig =
         gantry_images::oci::read(&crate::files::read(path)?).map_err(on("read", path))?;

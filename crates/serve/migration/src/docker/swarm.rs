@@ -1,4 +1,4 @@
-//! Docker's swarm, as this node knows it.
+//! Docker's swarm state, as seen from this node.
 
 use super::Inventory;
 use super::api::Api;
@@ -12,36 +12,36 @@ use gantry_model::swarm::SwarmSpec;
 use serde::Deserialize;
 use serde_json::Value;
 
-/// This node's part in a swarm.
+/// This node's role in Docker's swarm.
 #[derive(Default)]
 pub enum Swarm {
-    /// There is none.
+    /// The node is not part of a swarm.
     #[default]
     Outside,
-    /// A worker knows no services.
+    /// A worker, which has no access to service specs.
     Worker,
-    /// The services can't be read, for this reason.
+    /// The swarm state is unavailable for the given reason.
     Closed(&'static str),
-    /// A manager knows everything but the content of secrets.
+    /// A manager, which exposes all swarm state except secret data.
     Manager(Box<Cluster>),
 }
 
-/// What a manager knows. The networks stand with the others.
+/// Swarm state read from a manager. Swarm networks are listed in the inventory along with local ones.
 #[derive(Default)]
 pub struct Cluster {
-    /// Id of this node.
+    /// ID of this node.
     pub node: String,
     pub settings: Settings,
     pub addresses: Addresses,
     pub nodes: Vec<Node>,
     pub services: Vec<Service>,
-    /// Those that run.
+    /// Running tasks only.
     pub tasks: Vec<Task>,
     pub secrets: Vec<Secret>,
     pub configs: Vec<Config>,
 }
 
-/// The part `Swarm` of `GET /info`.
+/// The `Swarm` field of `GET /info`.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SwarmInfo {
@@ -62,7 +62,7 @@ pub struct Settings {
     pub data_path_port: u32,
 }
 
-/// The file `swarm/docker-state.json`.
+/// Contents of `swarm/docker-state.json`.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Addresses {
@@ -102,13 +102,13 @@ pub async fn read(api: &Api, info: SwarmInfo, docker: &mut Inventory) -> Result<
                 configs: api.get("/configs").await?,
             }))
         }
-        ("locked", _) => Swarm::Closed("its manager is locked: run `docker swarm unlock`"),
-        _ => Swarm::Closed("its manager does not work: see `docker info`"),
+        ("locked", _) => Swarm::Closed("the manager is locked; run `docker swarm unlock`"),
+        _ => Swarm::Closed("the manager is unavailable; see `docker info`"),
     };
     Ok(())
 }
 
-/// The services, with names in place of the ids of their networks.
+/// Lists the services, replacing network IDs with names.
 async fn services(api: &Api, docker: &mut Inventory) -> Result<Vec<Service>> {
     let mut services = Vec::new();
     for listed in api.get::<Vec<Value>>("/services").await? {
@@ -126,7 +126,7 @@ async fn services(api: &Api, docker: &mut Inventory) -> Result<Vec<Service>> {
         }
         spec.networks = None;
         for attached in &mut spec.task_template.networks {
-            // The list of networks lacks `host` and `bridge` of the swarm.
+            // Inspect each network, because the list omits the swarm-scoped `host` and `bridge`.
             let network: Network = api.get(&format!("/networks/{}", attached.target)).await?;
             attached.target = network.spec.name;
         }

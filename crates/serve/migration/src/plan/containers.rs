@@ -1,4 +1,4 @@
-//! What becomes of Docker's containers. They keep their ids, so whatever refers to one still does.
+//! Migration planning for containers. IDs are preserved so that existing references remain valid.
 
 use super::{Obstacle, Planner};
 use crate::docker::Container;
@@ -14,30 +14,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-/// docker compose makes a container anew if this is not the id of its image.
+/// Docker Compose recreates a container if this label differs from its image ID.
 const COMPOSE_IMAGE_LABEL: &str = "com.docker.compose.image";
 
-/// Seconds from the first stop signal until Gantry can start a container: programs end, then Docker does.
+/// Estimated time for the containers and then dockerd to exit.
 const STOP_ESTIMATE_SECS: f64 = 2.0;
-/// Seconds that a task has to end, unless it says otherwise.
+/// Default stop grace period of a task.
 const DEFAULT_STOP_GRACE_SECS: i64 = 10;
-/// Seconds to make and start one container.
+/// Estimated time to create and start one container.
 const START_ESTIMATE_SECS: f64 = 0.1;
-/// Bytes that are copied in a second.
+/// Estimated copy throughput.
 const COPY_BYTES_PER_SEC: f64 = 100e6;
 /// Docker's defaults for health checks.
 const DEFAULT_HEALTH_INTERVAL: Duration = Duration::from_secs(30);
 const DEFAULT_HEALTH_RETRIES: u32 = 3;
 
-/// One container on its way.
+/// A container to be imported into Gantry.
 pub struct ContainerImport {
     pub request: ImportRequest,
     pub image: ImageId,
-    /// Its state under Docker, which it gets again.
+    /// Status under Docker, which is restored after the import.
     pub status: ContainerStatus,
-    /// How long it may take to become healthy, if it was.
+    /// Time allowed to become healthy again, or `None` if the container is not expected to be healthy.
     pub recovery: Option<Duration>,
-    /// The containers that must be healthy before it starts.
+    /// Containers that must be healthy before this one starts.
     pub awaits: Vec<ContainerId>,
     /// Bytes to copy.
     pub size: u64,
@@ -82,7 +82,7 @@ impl<'p> Planner<'p> {
         }
     }
 
-    /// A container that runs with `--rm` can neither be taken over nor stay.
+    /// Handles a running `--rm` container, which can be neither migrated nor left with Docker.
     fn passing(&mut self, container: &Container) {
         let name = container.name();
         let is_anonymous = |volume: &str| ContainerId::parse(volume).is_ok();
@@ -92,19 +92,19 @@ impl<'p> Planner<'p> {
         ) {
             (false, Some(skipped)) => {
                 self.skipped.insert(skipped);
-                "stopped, and so removed"
+                "stopped and removed"
             }
             (has_data, skipped) => {
                 self.skipped.extend(skipped.map(String::as_str));
                 let advice = if has_data {
-                    "its anonymous volumes, too. Stop it yourself".to_owned()
+                    "this also deletes its anonymous volumes, so stop it manually".to_owned()
                 } else {
-                    format!("--skip {name} lets that happen")
+                    format!("use --skip {name} to allow this")
                 };
                 self.obstacle(format!(
                     "container {name}: it runs with --rm, so Docker removes it when it stops; {advice}"
                 ));
-                "can't be taken over"
+                "cannot be migrated"
             }
         };
         self.work.plan.items.push(Item {
@@ -116,8 +116,8 @@ impl<'p> Planner<'p> {
         });
     }
 
-    /// Seconds until Docker has ended. It waits for tasks that ignore their stop signal. Other such containers are stopped before
-    /// anything is away.
+    /// Estimates Docker's shutdown time in seconds, including the grace period of tasks that ignore their
+    /// stop signal. Standalone containers that ignore it are stopped before the downtime begins.
     pub(super) fn stopping(&self) -> f64 {
         let deaf =
             self.docker.containers.iter().filter(|container| container.is_task && container.state.is_deaf);
@@ -129,7 +129,7 @@ impl<'p> Planner<'p> {
                 .max(0) as f64
     }
 
-    /// A container as Gantry makes it, or why it can't.
+    /// Converts a Docker container to an import request, or returns the blocker.
     fn translate(&self, container: &Container, notes: &mut Vec<String>) -> Result<ContainerImport, Obstacle> {
         self.check_container(container)?;
         let image = self.image_of(container)?;
@@ -200,17 +200,17 @@ impl<'p> Planner<'p> {
         found.map(|image| image.id).ok_or_else(|| Obstacle::MissingImage(container.config.image.clone()))
     }
 
-    /// Whether a container with this name or id comes before.
+    /// Returns whether the container with this name or ID is already in the plan.
     fn has_moved(&self, reference: &str) -> bool {
         find(&self.docker.containers, reference).is_some_and(|other| {
             self.work.containers.iter().any(|moved| moved.request.id.as_str() == other.id)
         })
     }
 
-    /// Makes sure that Gantry will have the containers which this one names.
+    /// Checks that all containers referenced by `spec` are migrated too.
     fn refer_to_others(&self, container: &Container, spec: &mut Spec) -> Result<(), Obstacle> {
         if spec.volumes_from.iter().any(|from| !self.has_moved(&from.container)) {
-            // The mounts outlive the container that they came from.
+            // `--volumes-from` mounts outlive their source container, so convert them to explicit mounts.
             let mut host = container.host_config.clone();
             let own = |place: &str| spec.mounts.iter().any(|mount| mount.destination == place);
             host.binds.extend(container.mounts.iter().filter(|mount| !own(&mount.destination)).map(
@@ -230,9 +230,11 @@ impl<'p> Planner<'p> {
         }
     }
 
-    /// Removes what Docker has filled in and a client may not ask for, and what Gantry lacks but the container can do without.
+    /// Removes Docker-generated values that are invalid in a create request, and nonessential settings that
+    /// Gantry does not support.
     fn adjust(&self, container: &Container, spec: &mut Spec, notes: &mut Vec<String>) {
-        // An image that was made of a task has these, and they would make the container look like one.
+        // An image committed from a task carries swarm labels, which would make the container look like a
+        // task.
         spec.program.labels.retain(|key, _| !key.starts_with("com.docker.swarm."));
         let shares_network = matches!(spec.network, NetworkMode::Container(_));
         if shares_network || spec.host_uts {
@@ -242,18 +244,22 @@ impl<'p> Planner<'p> {
             spec.program.exposed_ports.clear();
         }
         if !Containers::has_log_driver(&spec.log.driver) {
-            notes.push(format!("Gantry lacks the log driver {}, so it logs to a file", spec.log.driver));
+            notes.push(format!(
+                "log driver {} is not supported, so logs will be written to a file",
+                spec.log.driver
+            ));
             spec.log = Log::default();
         }
         if container.files.is_log_cut {
             notes.push(format!(
-                "only the last {} MiB of its log are taken over",
+                "only the last {} MiB of its log will be migrated",
                 crate::docker::logs::MAX_IMPORT_BYTES >> 20
             ));
         }
         if container.files.upper.is_none() {
             notes.push(format!(
-                "what it wrote outside volumes is not taken over, because {} keeps no folder of it",
+                "files written outside volumes will not be migrated, because the {} storage driver does \
+                 not expose the writable layer",
                 self.docker.driver
             ));
         }
@@ -264,13 +270,14 @@ impl<'p> Planner<'p> {
                 .is_ok_and(|rest| !rest.starts_with("volumes"))
         }) {
             notes.push(format!(
-                "it mounts {}, which is Docker's: that gets no new data, and --finish removes it",
+                "it mounts {}, which is in Docker's data directory; that path will no longer be updated, \
+                 and --finish removes it",
                 bind.source
             ));
         }
     }
 
-    /// Gives the container its networks, with the addresses that it asked for and those that it has.
+    /// Adds the container's networks to `request`, with both its requested and its current addresses.
     fn assign_networks(&self, container: &Container, request: &mut ImportRequest) -> Result<(), Obstacle> {
         let name_of = |reference: &str| {
             let is_it = |network: &&gantry_model::network::Network| network.spec.name == reference;
@@ -299,7 +306,8 @@ impl<'p> Planner<'p> {
                 EndpointSettings { mac_address: endpoint.desired_mac_address.clone(), ..given.clone() };
             request.networks.insert(name, config::endpoint(asked)?);
         }
-        // Among networks of the same priority, Docker takes the default route from one with IPv6. Gantry takes the first.
+        // Among networks of equal priority, Docker prefers a dual-stack one for the default route, whereas
+        // Gantry picks the first.
         let spec_of = |name: &String| {
             self.docker.networks.iter().map(|network| &network.spec).find(|spec| spec.name == *name)
         };
@@ -311,14 +319,14 @@ impl<'p> Planner<'p> {
         {
             endpoint.priority = 1;
         }
-        // It may have been disconnected from the network that it was made with.
+        // The container may have been disconnected from the network it was created with.
         let first = request.networks.get_key_value(&first).or(request.networks.first_key_value());
         request.spec.network = first.map_or(NetworkMode::None, |(name, _)| NetworkMode::Named(name.clone()));
         Ok(())
     }
 }
 
-/// Refuses limits that would get lost, or that would fail in the middle of the switch.
+/// Rejects restrictions that would be silently dropped or would fail during the switchover.
 fn check_limits(spec: &Spec) -> Result<(), Obstacle> {
     if spec.disk_limit.is_some() {
         return Err(Obstacle::DiskQuota);
@@ -339,7 +347,7 @@ fn action(container: &Container, moved: &ContainerImport) -> String {
         .map_or_else(|| action.to_owned(), |project| format!("{action} (Compose project {project})"))
 }
 
-/// The state of a container that does not run yet.
+/// Returns the state of an imported container before it is started.
 fn state(container: &Container) -> StateView {
     let moment = |time: Timestamp| Some(time).filter(|time| *time > Timestamp::UNIX_EPOCH);
     let theirs = &container.state;
@@ -361,7 +369,7 @@ fn given(duration: Option<Duration>, default: Duration) -> Duration {
     duration.filter(|duration| !duration.is_zero()).unwrap_or(default)
 }
 
-/// When a container is checked for the first time.
+/// Returns the delay before the first health check.
 fn first_check(spec: &Spec) -> Duration {
     spec.program
         .health
@@ -369,7 +377,7 @@ fn first_check(spec: &Spec) -> Duration {
         .map_or(Duration::ZERO, |check| given(check.interval, DEFAULT_HEALTH_INTERVAL))
 }
 
-/// After this time a container that is not healthy never will be.
+/// Returns the longest time that health checks can take to reach a verdict, or `None` without a health check.
 fn recovery(spec: &Spec) -> Option<Duration> {
     let check = spec.program.health.as_ref()?;
     let round =
@@ -386,7 +394,7 @@ fn find<'c>(all: &'c [Container], reference: &str) -> Option<&'c Container> {
         .or_else(|| all.iter().find(|other| other.id.starts_with(reference)))
 }
 
-/// The containers without which one can't be made.
+/// Returns the containers that must exist before `spec` can be created.
 fn needs(spec: &Spec) -> impl Iterator<Item = &String> {
     let network = if let NetworkMode::Container(other) = &spec.network { Some(other) } else { None };
     let pid = if let PidMode::Container(other) = &spec.pid { Some(other) } else { None };
@@ -399,7 +407,7 @@ fn needs(spec: &Spec) -> impl Iterator<Item = &String> {
         .chain(spec.volumes_from.iter().map(|from| &from.container))
 }
 
-/// The running containers that one depends on in its Compose file, and whether they must be healthy.
+/// Returns the container's running Compose dependencies and whether each must be healthy.
 fn dependencies<'c>(
     container: &'c Container,
     all: &'c [Container],
@@ -416,8 +424,8 @@ fn dependencies<'c>(
     })
 }
 
-/// The containers outside services: those that run in the order of their starts, then the others. Each comes after those that it
-/// depends on.
+/// Sorts standalone containers so that dependencies come first. Otherwise, running containers precede stopped
+/// ones and are ordered by start time.
 fn in_order(all: &[Container]) -> Vec<&Container> {
     fn visit<'c>(
         container: &'c Container,

@@ -1,4 +1,4 @@
-//! What becomes of Docker's local networks. They keep their ids, subnets and the names of their bridges.
+//! Migration planning for local networks. IDs, subnets and bridge names are preserved.
 
 use super::{Obstacle, Planner};
 use gantry_api::migration::Kind;
@@ -7,17 +7,17 @@ use gantry_model::network::{Ipam, Network, NetworkSpec};
 use gantry_model::overlay::{IpFamily, Subnet};
 use gantry_network::options::{HOST_IP, ICC};
 
-/// Docker makes these for itself.
+/// Networks that Docker creates automatically.
 const PREDEFINED: [&str; 4] = ["bridge", "host", "none", "docker_gwbridge"];
 
-/// Options of the default network that keep others out: each with its usual value, and the daemon's setting for it.
+/// Isolation options of the default network, as `(option, default value, daemon setting)`.
 const ISOLATION_OPTIONS: [(&str, &str, &str); 2] = [(HOST_IP, "0.0.0.0", "ip"), (ICC, "true", "icc")];
 
 fn subnets(spec: &NetworkSpec) -> impl Iterator<Item = Subnet> {
     spec.subnets().map(|(subnet, _)| subnet)
 }
 
-/// The first of these networks that has addresses in common with another.
+/// Returns the name of the first network in `others` whose subnets overlap those of `spec`.
 pub fn overlapping<'n>(
     spec: &NetworkSpec,
     mut others: impl Iterator<Item = &'n NetworkSpec>,
@@ -29,7 +29,7 @@ pub fn overlapping<'n>(
         .map(|other| other.name.as_str())
 }
 
-/// A specification as a client would have sent it. A network that follows a template shows the template's settings.
+/// Reconstructs the original create request by dropping the settings inherited through `--config-from`.
 pub(super) fn asked(network: &Network) -> NetworkSpec {
     let mut spec = network.spec.clone();
     spec.config_from = spec.config_from.filter(|from| !from.network.is_empty());
@@ -39,7 +39,7 @@ pub(super) fn asked(network: &Network) -> NetworkSpec {
     spec
 }
 
-/// What the user reads about a network that is taken.
+/// Describes a migrated network for the plan output.
 pub(super) fn action(spec: &NetworkSpec) -> String {
     let subnets = subnets(spec).map(|subnet| format!(", {subnet}"));
     format!("{}{}", spec.driver, subnets.collect::<String>())
@@ -62,7 +62,7 @@ impl Planner<'_> {
         }
     }
 
-    /// People write 172.17.0.1 into their settings, so Gantry's default network gets the addresses of Docker's.
+    /// Assigns Docker's default subnet to Gantry's default network, because users often hard-code 172.17.0.1.
     fn default_network(&mut self) {
         let find = |all: &[Network]| {
             all.iter()
@@ -74,7 +74,7 @@ impl Planner<'_> {
         };
         if ours.driver == "null" {
             return self.obstacle(
-                "Docker has a default network, and Gantry has bridge=none: remove that setting".to_owned(),
+                "Docker has a default network, but Gantry is configured with bridge=none; remove that setting".to_owned(),
             );
         }
         for (option, usual, setting) in ISOLATION_OPTIONS {
@@ -82,7 +82,8 @@ impl Planner<'_> {
                 |spec: &NetworkSpec| spec.options.get(option).cloned().unwrap_or_else(|| usual.to_owned());
             if value(&theirs) != usual && value(&ours) != value(&theirs) {
                 self.obstacle(format!(
-                    "Docker guards its default network with {setting}={}: give Gantry the same setting",
+                    "Docker restricts its default network with {setting}={}; configure Gantry with the \
+                     same setting",
                     value(&theirs)
                 ));
             }
@@ -97,12 +98,12 @@ impl Planner<'_> {
         let others =
             self.here.networks.iter().map(|network| &network.spec).filter(|spec| spec.name != ours.name);
         let hindrance = match overlapping(&theirs, others) {
-            Some(other) => Some(format!("Gantry's network {other} has these addresses")),
-            None => self.here.uses_bridge.then(|| "containers of Gantry run in its own".to_owned()),
+            Some(other) => Some(format!("that subnet overlaps Gantry's network {other}")),
+            None => self.here.uses_bridge.then(|| "Gantry's default network is already in use".to_owned()),
         };
         match hindrance {
             Some(reason) => self.note(format!(
-                "Containers in the default network get other addresses than {subnet}, because {reason}."
+                "Containers on the default network will get addresses outside {subnet} because {reason}."
             )),
             None if self.list(Kind::Network, NetworkMode::BRIDGE, None, Ok(action(&theirs))) => {
                 self.work.bridge = Some(theirs.ipam.config)

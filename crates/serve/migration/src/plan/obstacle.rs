@@ -1,52 +1,50 @@
-//! The reasons why one of Docker's objects can't be migrated.
+//! Per-object migration blockers.
 
 use gantry_api::config;
 use gantry_api::migration::Kind;
 use gantry_model::id::InvalidId;
 use gantry_network::NetworkError;
 
-/// Why an image, volume, network, config, secret, service or container can't be migrated.
+/// Reason why an image, volume, network, config, secret, service or container cannot be migrated.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Obstacle {
-    #[error("Gantry has a {0} of this name: `gantry {0} rm` removes that one")]
+    #[error("a {0} with this name already exists in Gantry; remove it with `gantry {0} rm`")]
     NameInUse(Kind),
-    #[error("its {0} {1} is not taken over")]
+    #[error("it needs {0} {1}, which is not being migrated")]
     Needs(Kind, String),
 
-    #[error("only a running Docker can read layers of {0}")]
+    #[error("{0} layers can only be read while Docker is running")]
     StorageDriver(String),
-    #[error("the plug-in {0} keeps it, and only local volumes are taken over")]
+    #[error("it uses the volume plugin {0}, but only local volumes can be migrated")]
     VolumePlugin(String),
-    #[error("Gantry lacks its driver {0}")]
+    #[error("secret driver {0} is not supported")]
     SecretDriver(String),
 
-    #[error("Gantry's network {0} has the same addresses")]
+    #[error("its subnet overlaps Gantry's network {0}")]
     SubnetOverlap(String),
-    #[error("Gantry can't encrypt networks yet")]
+    #[error("encrypted networks are not supported yet")]
     EncryptedNetwork,
-    #[error("its driver {0} is a plug-in, and those are not taken over")]
+    #[error("it uses the network plugin {0}, and plugins are not migrated")]
     NetworkPlugin(String),
     #[error(transparent)]
     Network(Box<NetworkError>),
 
-    #[error("it is a job, which would run again")]
+    #[error("it is a job and would run again")]
     Job,
-    #[error("it runs no containers")]
+    #[error("it has no container spec")]
     NoContainerSpec,
 
-    #[error("Gantry has a container with its id")]
+    #[error("a container with this ID already exists in Gantry")]
     IdInUse,
-    #[error("Docker has begun to remove it")]
+    #[error("it is being removed")]
     Removing,
-    #[error(
-        "its files refer to those of its image (overlayfs's redirect_dir or metacopy): commit it, or make it anew"
-    )]
+    #[error("its writable layer uses overlayfs redirect_dir or metacopy; commit or recreate the container")]
     OverlayRedirects,
-    #[error("Docker has lost its image {0}")]
+    #[error("its image {0} is missing from Docker's store")]
     MissingImage(String),
-    #[error("it needs container {0}, which is not taken over")]
+    #[error("it needs container {0}, which is not being migrated")]
     NeedsContainer(String),
-    #[error("it has --storage-opt size, and its files can't be moved into another quota")]
+    #[error("it uses --storage-opt size, and disk quotas cannot be migrated")]
     DiskQuota,
     #[error(transparent)]
     Id(#[from] InvalidId),

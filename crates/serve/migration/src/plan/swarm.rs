@@ -1,4 +1,5 @@
-//! What becomes of Docker's swarm: its services, networks, configs and secrets are made in Gantry's cluster.
+//! Migration planning for swarm services, networks, configs and secrets, which are recreated in Gantry's
+//! cluster.
 
 use super::networks::{action, asked, overlapping};
 use super::{Membership, Obstacle, Planner};
@@ -13,15 +14,16 @@ use gantry_model::service::{Service, ServiceSpec};
 use gantry_network::drivers;
 use gantry_planner::state::State;
 
-/// Seconds from Docker's end until a task runs: the cluster is founded, and the task is placed.
+/// Estimated time to initialize the cluster and schedule a task after Docker has stopped.
 const CLUSTER_INIT_ESTIMATE_SECS: f64 = 3.0;
-/// Docker's own number for an overlay network. Gantry chooses its own.
+/// Option that holds an overlay network's VXLAN IDs. It is dropped because Gantry allocates its own.
 const VXLAN_IDS: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
-/// What is made in the cluster. Services name their networks, secrets and configs, and have no ids of them yet.
+/// Objects to create in the cluster. Services refer to networks, secrets and configs by name, since IDs are
+/// not yet assigned.
 #[derive(Default)]
 pub struct SwarmPlan {
-    /// The cluster to found, if Gantry is in none.
+    /// Request to initialize a cluster, or `None` if Gantry is already in one.
     pub init: Option<InitRequest>,
     /// The labels and the availability of this node.
     pub node: NodeSpec,
@@ -29,7 +31,7 @@ pub struct SwarmPlan {
     pub networks: Vec<NetworkSpec>,
     pub secrets: Vec<DataSpec>,
     pub configs: Vec<DataSpec>,
-    /// Each with the number of its tasks that must run before the switch is complete.
+    /// Service specs, each with the number of tasks that must be running for the switchover to succeed.
     pub services: Vec<(ServiceSpec, u64)>,
 }
 
@@ -38,19 +40,19 @@ impl Planner<'_> {
         let cluster = match (&self.docker.swarm, self.request.services) {
             (Swarm::Outside, _) => return,
             (Swarm::Worker, _) => {
-                return self.note("This node is a worker of a swarm, whose managers move its tasks. Join Gantry's cluster afterwards.");
+                return self.note("This node is a swarm worker, so the swarm's managers will reschedule its tasks. Join it to Gantry's cluster afterward.");
             }
             (_, Some(false)) => {
                 self.work.leaves_some = true;
-                return self.note("The swarm's services stay with Docker. Their tasks on this machine end.");
+                return self.note("Swarm services stay with Docker. Their tasks on this host will stop.");
             }
             (Swarm::Closed(reason), _) => {
                 return self.obstacle(format!(
-                    "the swarm can't be read, because {reason} (--no-services leaves it with Docker)"
+                    "cannot read the swarm state: {reason} (use --no-services to leave the swarm with Docker)"
                 ));
             }
             (Swarm::Manager(cluster), None) if cluster.nodes.len() > 1 => {
-                return self.obstacle("the swarm has other nodes: give --services on the manager that switches first, and --no-services on the others");
+                return self.obstacle("the swarm has other nodes; use --services on the first manager you migrate and --no-services on the others");
             }
             (Swarm::Manager(cluster), _) => cluster,
         };
@@ -60,15 +62,16 @@ impl Planner<'_> {
             Membership::Manager(state) => (None, state.as_ref()),
             Membership::Other => {
                 return self.obstacle(
-                    "Gantry is in a cluster, but no working manager of it, so it can't make services",
+                    "cannot create services: this Gantry node is in a cluster but is not an available \
+                     manager",
                 );
             }
         };
         if cluster.nodes.len() > 1 {
-            self.note("The swarm's other nodes run their tasks on until they switch, too, and join Gantry's cluster.");
+            self.note("The other swarm nodes keep running their tasks until they are migrated and join Gantry's cluster.");
         }
         if cluster.settings.spec.encryption_config.auto_lock_managers {
-            self.note("The swarm is locked with a key, and Gantry's cluster is not. `gantry swarm update --autolock` makes a new key.");
+            self.note("The swarm's autolock setting is not migrated. Run `gantry swarm update --autolock` to enable it with a new key.");
         }
         let own = cluster.nodes.iter().find(|node| node.id.as_str() == cluster.node);
         let mut work = SwarmPlan {
@@ -122,7 +125,7 @@ impl Planner<'_> {
                     Err(Obstacle::NameInUse(Kind::Secret))
                 }
                 Some(driver) if !driver.name.is_empty() => Err(Obstacle::SecretDriver(driver.name.clone())),
-                _ => Ok("asked for, because Docker does not tell it".to_owned()),
+                _ => Ok("value required (Docker does not expose it)".to_owned()),
             };
             if self.list(Kind::Secret, &spec.name, None, verdict) {
                 self.work.plan.secrets.push(spec.name.clone());
@@ -136,7 +139,7 @@ impl Planner<'_> {
         let mut spec = service.spec.clone();
         let verdict = self
             .check_service(&spec, state, work)
-            .map(|()| format!("made with the same settings ({})", spec.mode));
+            .map(|()| format!("recreated with the same settings ({})", spec.mode));
         if !self.list(Kind::Service, &spec.name, None, verdict) {
             return;
         }
@@ -153,7 +156,7 @@ impl Planner<'_> {
             container.is_some_and(|container| container.mounts.iter().any(|mount| mount.r#type != "tmpfs"));
         let constraints = &mut spec.task_template.placement.constraints;
         for node in &cluster.nodes {
-            // Nodes get new ids.
+            // Node IDs change, so rewrite `node.id` constraints to use the hostname.
             for constraint in constraints
                 .iter_mut()
                 .filter(|text| text.trim_start().starts_with("node.id") && text.contains(node.id.as_str()))
@@ -170,7 +173,7 @@ impl Planner<'_> {
         {
             constraints.push(format!("node.hostname=={}", node.description.hostname));
             self.note(format!(
-                "Service {} gets a constraint that keeps it on {}, where its data are.",
+                "Service {} will be constrained to node {}, which holds its data.",
                 spec.name, node.description.hostname
             ));
         }
@@ -178,7 +181,7 @@ impl Planner<'_> {
             spec.task_template.log_driver.take_if(|driver| !Containers::has_log_driver(&driver.name))
         {
             self.note(format!(
-                "Service {}: Gantry lacks the log driver {}, so it logs to a file.",
+                "Service {}: log driver {} is not supported, so logs will be written to a file.",
                 spec.name, driver.name
             ));
         }
@@ -211,7 +214,7 @@ impl Planner<'_> {
         {
             return lacks(Kind::Config, &config.config_name);
         }
-        // The task would get a new and empty one.
+        // If a volume stayed with Docker, the task would silently get a new, empty one.
         let stays = |name: &str| {
             self.docker.volumes.iter().any(|volume| volume.name == name)
                 && !self.work.volumes.iter().any(|volume| volume.name == name)
@@ -224,7 +227,7 @@ impl Planner<'_> {
     }
 }
 
-/// A cluster at the addresses of Docker's, with its settings. It has its own CA, and no lock.
+/// Builds an init request from the swarm's addresses and settings, with a new CA and autolock disabled.
 fn init(cluster: &Cluster) -> InitRequest {
     let (settings, addresses) = (cluster.settings.clone(), cluster.addresses.clone());
     let mut spec = settings.spec;

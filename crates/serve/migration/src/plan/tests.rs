@@ -1,4 +1,4 @@
-//! Plans for small inventories.
+//! Planner tests based on small inventories.
 
 use super::*;
 use crate::docker::Container;
@@ -51,7 +51,7 @@ fn image(name: &str, layers: &[(&str, u64)]) -> Image {
     }
 }
 
-/// A running container that started in this minute. `more` replaces parts of it.
+/// Returns a running container started at `minute`, with fields overridden by `more`.
 fn container(name: &str, minute: u8, more: Value) -> Container {
     let mut all = json!({"Id": Digest::from_content(name.as_bytes()).hex(), "Name": format!("/{name}"), "Image": "web:1",
         "State": {"Status": "running", "Pid": 9, "StartedAt": format!("2026-01-01T00:{minute:02}:00Z")},
@@ -119,9 +119,7 @@ fn the_default_network_makes_room_unless_it_is_in_use() {
     let work = plan(&docker);
     assert_eq!((work.bridge.unwrap()[0].subnet.as_str(), work.networks.len()), ("172.17.0.0/16", 1));
     let work = make(&docker, &NodeState { uses_bridge: true, ..here() }, &Request::default());
-    assert!(
-        work.plan.obstacles[0].starts_with("network net: Gantry's network bridge has the same addresses")
-    );
+    assert!(work.plan.obstacles[0].starts_with("network net: its subnet overlaps Gantry's network bridge"));
 }
 
 #[test]
@@ -152,7 +150,10 @@ fn what_plug_ins_keep_is_in_the_way() {
     let nodes = vec![read(json!({"ID": "one"}))];
     docker.swarm = Swarm::Manager(Box::new(Cluster { node: "one".to_owned(), nodes, ..Cluster::default() }));
     let obstacles = plan(&docker).plan.obstacles.join("\n");
-    assert!(obstacles.contains("the plug-in rclone keeps it") && obstacles.contains("woven"), "{obstacles}");
+    assert!(
+        obstacles.contains("uses the volume plugin rclone") && obstacles.contains("woven"),
+        "{obstacles}"
+    );
 }
 
 #[test]
@@ -174,7 +175,7 @@ fn what_is_skipped_keeps_its_data() {
     };
     let work = skipping(false);
     assert!(work.plan.obstacles.is_empty() && work.volumes.is_empty() && work.leaves_some);
-    assert!(skipping(true).plan.obstacles[0].contains("its anonymous volumes, too"));
+    assert!(skipping(true).plan.obstacles[0].contains("also deletes its anonymous volumes"));
 }
 
 #[test]
@@ -189,7 +190,7 @@ fn shared_layers_count_once_and_must_fit() {
     let sizes = work.plan.items.iter().filter(|item| item.kind == Kind::Image).map(|item| item.size);
     assert_eq!((sizes.flatten().collect::<Vec<_>>(), work.plan.needed), (vec![110, 1], 211));
     let work = make(&docker, &NodeState { free_bytes: MIN_FREE_BYTES + 210, ..here() }, &Request::default());
-    assert!(work.plan.obstacles[0].starts_with("the copies need"));
+    assert!(work.plan.obstacles[0].starts_with("not enough disk space"));
 }
 
 #[test]
