@@ -1,7 +1,8 @@
-//! What is wrong, why, and what to do about it.
+//! Alert evaluation. Each alert states a problem, its cause and a remedy.
 //!
-//! Each node looks at itself, and each manager at the cluster. The panel shows the alerts, `GET /gantry/alerts` lists them,
-//! and web hooks are told when one begins and ends. Users change the rules in a file.
+//! Every node evaluates its local rules, and managers also evaluate the cluster rules. Alerts appear in the
+//! dashboard and in `GET /gantry/alerts`, and webhooks are notified when one fires or resolves. A rules file
+//! customizes the rules.
 
 mod certificates;
 mod cluster;
@@ -28,33 +29,33 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Time between two looks.
+/// The interval between rule evaluations.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a worker waits for the leader's silences before it goes on with those that it knows.
+/// How long a worker waits for the leader's silences before falling back to the cached ones.
 const SILENCES_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Something that needs attention.
+/// A pending or firing alert.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alert {
     /// The rule, such as `DiskFull`.
     pub rule: Cow<'static, str>,
-    /// How bad it is.
+    /// The alert's urgency.
     pub severity: Severity,
-    /// The node, service or container.
+    /// The name of the affected node, service or container.
     pub about: String,
-    /// What is wrong and why, in a sentence.
+    /// A short description of the problem and its cause.
     pub summary: String,
-    /// What to do. A command line at the end stands between backticks.
+    /// The suggested remedy. It may end with a command in backticks.
     pub advice: String,
-    /// When it began: the time that the rule knows, or else when it was first seen.
+    /// When the condition began, or when it was first observed if the rule cannot determine that.
     pub since: Timestamp,
-    /// When this daemon first saw it.
+    /// When this daemon first observed the condition.
     first_seen: Timestamp,
-    /// Whether every manager sees it.
+    /// Whether this is a cluster-wide alert, which every manager raises.
     is_of_cluster: bool,
-    /// For how long it must be so before anybody is told.
+    /// How long the condition must persist before the alert fires.
     pending_for: Duration,
-    /// Whether its beginning was announced, so that its end must be.
+    /// Whether a firing notification was sent, in which case a resolved notification must follow.
     is_notified: bool,
 }
 
@@ -106,7 +107,7 @@ impl Alert {
         self
     }
 
-    /// Many things are wrong for a moment and then mend themselves.
+    /// Delays firing until the condition has lasted this long, to ignore transient problems.
     fn after(mut self, seconds: u64) -> Alert {
         self.pending_for = Duration::from_secs(seconds);
         self
@@ -117,7 +118,7 @@ impl Alert {
     }
 }
 
-/// The present alerts, by rule and subject.
+/// The pending and firing alerts, keyed by rule and subject.
 #[derive(Debug, Default)]
 pub struct Alerts {
     all: Mutex<BTreeMap<(Cow<'static, str>, String), Alert>>,
@@ -131,25 +132,25 @@ pub struct Alerts {
     service_counts: Mutex<Option<ServiceCounts>>,
 }
 
-/// The services at the last evaluation.
+/// Service counts from the last evaluation.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ServiceCounts {
-    /// Those that a user has stopped. They are not counted otherwise.
+    /// Services that a user has stopped. The other counts exclude them.
     pub(crate) stopped: usize,
     pub(crate) all: usize,
-    /// Those whose desired tasks are all running or have finished.
+    /// Services whose desired tasks are all running or finished.
     pub(crate) complete: usize,
 }
 
-/// The first evaluation since the daemon started, or since this node gained or lost a leader. Without a leader,
-/// most rules of the cluster are not evaluated.
+/// The first evaluation since the daemon started, or since this node gained or lost a leader. Without a
+/// leader, most rules of the cluster are not evaluated.
 #[derive(Debug, Clone, Copy)]
 struct Baseline {
     at: Timestamp,
     has_leader: bool,
 }
 
-/// What has changed between two looks.
+/// The alerts that fired or resolved in one evaluation.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct AlertChanges {
     begun: Vec<Alert>,
@@ -161,7 +162,7 @@ impl Alerts {
         self.all.lock()
     }
 
-    /// Those that have lasted long enough, the worst first.
+    /// Returns the firing alerts, most urgent first.
     pub fn current(&self) -> Vec<api::Alert> {
         let now = Timestamp::now();
         let mut due: Vec<api::Alert> =
@@ -199,8 +200,8 @@ impl Alerts {
         is_evaluated.then(|| self.current())
     }
 
-    /// Whether the absence of an alert can be trusted. It cannot while a condition that was already present at the
-    /// baseline is pending, because that may have been firing before a restart or an election.
+    /// Returns whether the absence of an alert is reliable. It is not while a condition from the baseline
+    /// evaluation is still pending, because that alert may have been firing before a restart or election.
     pub(crate) fn is_settled(&self, has_leader: bool, now: Timestamp) -> bool {
         let baseline = *self.baseline.lock();
         baseline.is_some_and(|baseline| {
@@ -217,14 +218,14 @@ impl Alerts {
         }
     }
 
-    /// Takes the result of a look.
+    /// Stores an evaluation's results, and returns the alerts that fired or resolved.
     fn update(&self, found: Vec<Alert>, now: Timestamp) -> AlertChanges {
         let mut known = self.lock();
         let mut news = AlertChanges::default();
         let mut next = BTreeMap::new();
         for mut alert in found {
             let key = (alert.rule.clone(), alert.about.clone());
-            // Two nodes may have one name.
+            // Keys can collide, because two nodes may have the same name.
             if next.contains_key(&key) {
                 continue;
             }
@@ -247,7 +248,7 @@ impl Alerts {
     }
 }
 
-/// Looks again and again until the daemon stops.
+/// Evaluates the rules periodically and sends notifications until `stop` is canceled.
 pub async fn watch(monitor: Arc<Monitor>, stop: CancellationToken) {
     let mut current = ActiveRules::default();
     let mut http_errors = http_errors::HttpErrors::default();
@@ -262,7 +263,7 @@ pub async fn watch(monitor: Arc<Monitor>, stop: CancellationToken) {
         found.retain(|alert| current.rules.has(&alert.rule));
         let had_leader = monitor.cluster.has_leader();
         found.extend(evaluate(&monitor, &current.rules).into_iter().chain(refused));
-        // Healthy workers cause no requests to the leader.
+        // Fetch silences only when needed, so that healthy workers put no load on the leader.
         if !found.is_empty()
             && let Ok(Ok(silences)) = tokio::time::timeout(SILENCES_TIMEOUT, monitor.cluster.silences()).await
         {
@@ -274,7 +275,7 @@ pub async fn watch(monitor: Arc<Monitor>, stop: CancellationToken) {
             tracing::warn!(rule = %alert.rule, about = alert.about, "{}", alert.summary);
         }
         for alert in &news.ended {
-            tracing::info!(rule = %alert.rule, about = alert.about, "it is over: {}", alert.summary);
+            tracing::info!(rule = %alert.rule, about = alert.about, "alert resolved: {}", alert.summary);
         }
         webhook::notify(&monitor, news.begun, news.ended, now);
     }

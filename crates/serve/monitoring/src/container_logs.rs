@@ -1,4 +1,4 @@
-//! The output of all containers. It is followed from the start of the daemon on.
+//! Exports container output as OpenTelemetry logs, starting from daemon startup.
 
 use crate::EXPORTED_LABELS;
 use crate::Monitor;
@@ -13,10 +13,10 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// How often new containers are looked for.
+/// The interval for polling for new containers.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Follows each running container.
+/// Follows and exports the logs of all running containers until `stop` is canceled.
 pub async fn follow_all(monitor: Arc<Monitor>, stop: CancellationToken) {
     let first = Timestamp::now();
     let mut since = first;
@@ -31,8 +31,8 @@ pub async fn follow_all(monitor: Arc<Monitor>, stop: CancellationToken) {
         for view in &all {
             let id = view.id.to_string();
             if view.state.status == ContainerStatus::Running && !followed.contains_key(&id) {
-                // What was written before the daemon's start has been told by the one before. A new container is told from
-                // the beginning: its first words may be older than the moment that counts as its start.
+                // The previous daemon exported everything before this one started. Read a new container from
+                // its creation, because its first output may predate its recorded start time.
                 let begun = if known.insert(id.clone()) { view.created.max(first) } else { since };
                 let (monitor, attributes) = (Arc::clone(&monitor), attributes(&monitor, view));
                 followed.insert(id.clone(), gantry_task::spawn(follow(monitor, id, begun, attributes)));
@@ -69,7 +69,7 @@ async fn follow(
 ) {
     let options =
         LogOptions { stdout: true, stderr: true, since: Some(since), follow: true, ..LogOptions::default() };
-    // It may be gone already, or have no log that can be read.
+    // The container may have been removed, or may not have a readable log.
     let Ok(mut lines) = monitor.engine.processes.logs(&id, options).await else { return };
     while let Some(Ok(line)) = lines.next().await {
         let text = String::from_utf8_lossy(&line.bytes).trim_end_matches('\n').to_owned();
@@ -83,7 +83,7 @@ async fn follow(
             source: Source::Container(Arc::clone(&attributes)),
             span_context: None,
         };
-        // The log is on the disk, so it can wait for its turn.
+        // Backpressure is safe here, because the log is stored on disk.
         if !gantry_telemetry::log(log).await {
             return;
         }

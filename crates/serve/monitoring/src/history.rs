@@ -1,10 +1,11 @@
-//! What this node and its containers have used in the last hour and the last day.
+//! Resource usage history of this node and its containers.
 //!
-//! A reading each ten seconds makes the last hour, the means of five minutes make the last day. That is 21 KB for each
-//! container. The figures are kept in a file, so that they survive the daemon.
+//! The last hour is kept as ten-second samples and the last day as five-minute averages, which takes 21 KB
+//! per container. The history is saved to a file so that it survives daemon restarts.
 //!
-//! An update replaces the containers of a service. So a service has a history of its own: the sum over its containers of
-//! this node, for a day after the last one. A volume has the history of its size, while running containers mount it.
+//! Because updates replace containers, each service has its own series: the sum of its containers on this
+//! node, kept for a day after the last one exits. A volume's size is recorded while running containers mount
+//! it.
 
 mod file;
 
@@ -26,40 +27,40 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// Time between two readings.
+/// The interval between samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
-/// Readings in the last hour.
+/// The number of samples in the one-hour series.
 const SAMPLES_PER_HOUR: usize = 360;
-/// Readings of which a point of the last day is the mean.
+/// The number of samples averaged into each point of the one-day series.
 const SAMPLES_PER_POINT: u16 = 30;
-/// Points in the last day.
+/// The number of points in the one-day series.
 const POINTS_PER_DAY: usize = 288;
-/// Readings take at most one part in so many of the daemon's time.
+/// Limits sampling to 1/N of wall-clock time.
 const DUTY_CYCLE_DIVISOR: u32 = 50;
-/// Longer names of services are no names. They are what an image's labels say.
+/// The maximum service name length. Longer values can only come from image labels and are ignored.
 const MAX_NAME_LEN: usize = 256;
-/// Labels with the service of a container, by its id or by its application and name.
+/// The label with a container's service ID. Without it, `COMPOSE_LABELS` identify the service.
 const LABEL_SERVICE_ID: &str = "com.docker.swarm.service.id";
 const COMPOSE_LABELS: [&str; 2] = [LABEL_PROJECT, LABEL_SERVICE];
 
-/// The figures of a moment: processor in percent of one, memory in bytes, received, sent, read and written bytes in a
-/// second, processes.
+/// The values of one sample, in order: percentage of one CPU, memory in bytes, bytes per second received,
+/// sent, read and written, and process count.
 pub type Values = [f32; 7];
 
-/// A moment on the clock that only goes forward, and in seconds since 1970.
+/// A sample's time on the monotonic clock and in Unix seconds.
 type SampleTime = (Instant, u32);
 
-/// The figures at a time, in seconds since 1970.
+/// A sample with its time in Unix seconds.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Point {
     time: u32,
     values: Values,
 }
 
-/// What somebody has used since the start, and what is in use.
+/// Raw cumulative counters and current gauge values.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Reading {
-    /// Processor time in nanoseconds, then received, sent, read and written bytes.
+    /// CPU time in nanoseconds, followed by bytes received, sent, read and written.
     totals: [u64; 5],
     memory: u64,
     processes: u64,
@@ -84,21 +85,22 @@ impl From<&Stats> for Reading {
     }
 }
 
-/// Who has a history.
+/// An object whose usage history is recorded.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Subject {
     /// This node.
     Node,
-    /// A container, by its whole id.
+    /// A container, by full ID.
     Container(String),
-    /// All containers that a service has had here, by its id, or by `APPLICATION/NAME` for those of docker compose.
+    /// The sum of a service's containers on this node, by service ID, or by `APPLICATION/NAME` for Docker
+    /// Compose.
     Service(String),
-    /// A volume, by its name. Its only figure is its size, which has the first place.
+    /// A volume, by name. Its size is stored as the first value of each sample.
     Volume(String),
 }
 
 impl Subject {
-    /// The service to which a container belongs.
+    /// Returns the service that a container belongs to.
     fn service_of(view: &ContainerView) -> Option<Subject> {
         let labels = &view.spec.program.labels;
         let named = || Some(format!("{}/{}", labels.get(COMPOSE_LABELS[0])?, labels.get(COMPOSE_LABELS[1])?));
@@ -117,13 +119,13 @@ struct Series {
     last: Option<(Instant, Reading)>,
     hour: VecDeque<Point>,
     day: VecDeque<Point>,
-    /// The sum of the readings for the next point of the day, and their number.
+    /// The sum of the `count` samples that will form the next point of the one-day series.
     sum: Values,
     count: u16,
 }
 
 impl Series {
-    /// Takes a reading. Returns what was used since the last one.
+    /// Records a reading, and returns the usage since the previous one.
     fn read(&mut self, (at, time): SampleTime, reading: Reading) -> Option<Values> {
         let (before, old) = self.last.replace((at, reading))?;
         let values = rates(&old, &reading, at.duration_since(before).as_secs_f64());
@@ -142,13 +144,14 @@ impl Series {
         }
     }
 
-    /// The mean of the readings since the day's last point. Without it, the day of something new would be empty.
+    /// Returns the average of the samples since the last five-minute point, so that a new subject's one-day
+    /// chart is not empty.
     fn unfinished(&self) -> Option<Point> {
         let time = self.hour.back().filter(|_| self.count > 0)?.time;
         Some(Point { time, values: self.sum.map(|sum| sum / f32::from(self.count)) })
     }
 
-    /// Forgets what is older than an hour and a day. Returns whether anything is left.
+    /// Drops expired points, and returns whether any remain.
     fn age(&mut self, now: u32) -> bool {
         for (points, seconds) in [(&mut self.hour, 3_600), (&mut self.day, 86_400)] {
             while points.front().is_some_and(|point| point.time.saturating_add(seconds) < now) {
@@ -163,16 +166,16 @@ fn push(points: &mut VecDeque<Point>, point: Point, limit: usize) {
     if points.len() >= limit {
         points.pop_front();
     } else if points.len() == points.capacity() {
-        // By itself the list would double beyond its limit.
+        // Grow manually, because doubling would allocate beyond the limit.
         points.reserve_exact(points.len().clamp(1, limit - points.len()));
     }
     points.push_back(point);
 }
 
-/// Curves need no more digits than these numbers have.
+/// Computes a sample from two readings. `f32` is precise enough for charts.
 #[allow(clippy::cast_precision_loss, clippy::cast_possible_truncation)]
 fn rates(old: &Reading, new: &Reading, seconds: f64) -> Values {
-    // After a restart, the sums begin again.
+    // Counters reset when a container restarts.
     let rate = |place: usize| new.totals[place].saturating_sub(old.totals[place]) as f64 / seconds.max(0.001);
     [
         (rate(0) / 1e7) as f32,
@@ -185,31 +188,31 @@ fn rates(old: &Reading, new: &Reading, seconds: f64) -> Values {
     ]
 }
 
-/// Which part of the history is wanted.
+/// The time range of a history query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimeRange {
-    /// Readings of the last hour.
+    /// All samples from the last hour.
     Hour,
-    /// Means over the last day.
+    /// Five-minute averages for the last day.
     Day,
-    /// The last reading alone.
+    /// Only the latest sample.
     Now,
 }
 
-/// The histories of a node.
+/// All usage series of a node.
 #[derive(Debug)]
 pub struct History {
     path: PathBuf,
     tracks: Mutex<HashMap<Subject, Series>>,
-    /// The volumes in use, with the sizes that were measured last.
+    /// The last measured size in bytes of each volume in use.
     volumes: Mutex<HashMap<String, u64>>,
 }
 
 impl History {
-    /// Reads what an earlier daemon has kept. A file that can't be used is begun anew: it holds nothing but curves.
+    /// Loads the history from `path`. An unreadable file is discarded, since it only holds chart data.
     pub fn open(path: PathBuf) -> History {
         let tracks = file::read(&path).unwrap_or_else(|error| {
-            tracing::warn!(%error, path = %path.display(), "read the history of this node; it begins anew");
+            tracing::warn!(%error, path = %path.display(), "failed to read the usage history; starting with an empty one");
             HashMap::new()
         });
         History { path, tracks: Mutex::new(tracks), volumes: Mutex::default() }
@@ -219,7 +222,7 @@ impl History {
         self.tracks.lock()
     }
 
-    /// The curves of a subject; empty ones if it has no history.
+    /// Returns a subject's chart data, which is empty if it has no history.
     pub fn charts(&self, subject: &Subject, span: TimeRange) -> Charts {
         let tracks = self.lock();
         let mut charts = Charts::default();
@@ -248,7 +251,7 @@ impl History {
         charts
     }
 
-    /// The figures of the last minute's last reading.
+    /// Returns the latest sample if it is less than a minute old.
     pub fn latest(&self, subject: &Subject) -> Option<Values> {
         let now = Timestamp::now().as_second();
         let point = *self.lock().get(subject)?.hour.back()?;
@@ -258,12 +261,12 @@ impl History {
     fn keep(&self) {
         let bytes = file::write(&self.lock());
         if let Err(error) = gantry_linux::file::replace(&self.path, &bytes) {
-            tracing::warn!(%error, path = %self.path.display(), "keep the history of this node");
+            tracing::warn!(%error, path = %self.path.display(), "failed to save the usage history");
         }
     }
 }
 
-/// Takes the readings until the daemon stops.
+/// Samples resource usage and periodically saves the history until `stop` is canceled.
 pub async fn record(monitor: Arc<Monitor>, stop: CancellationToken) {
     let mut readings: u16 = 0;
     let mut pause = Duration::ZERO;
@@ -302,13 +305,14 @@ async fn read_all(monitor: &Monitor) {
     }
 }
 
-/// Curves need no more digits than these numbers have.
+/// Converts a volume size to a sample. `f32` is precise enough for charts.
 #[allow(clippy::cast_precision_loss)]
 fn of_size(size: u64) -> Values {
     [size as f32, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0]
 }
 
-/// Adds the readings of running containers to their histories and those of their services. Forgets containers that are gone.
+/// Adds the readings of running containers to their own series and their services' series. Drops the series
+/// of removed containers.
 fn take(
     tracks: &mut HashMap<Subject, Series>,
     now: SampleTime,
@@ -318,7 +322,8 @@ fn take(
     tracks.retain(|subject, track| match subject {
         Subject::Node => true,
         Subject::Container(id) => {
-            // With thousands of containers, readings are rarer, and a full list would be many hours.
+            // Expire by age too. With thousands of containers sampling slows down, and a full buffer would
+            // span many hours.
             track.age(now.1);
             known.contains(id)
         }
@@ -354,7 +359,7 @@ mod tests {
         }
         assert_eq!((track.hour.len(), track.day.len()), (SAMPLES_PER_HOUR, POINTS_PER_DAY));
         assert_eq!((track.hour.capacity(), track.day.capacity()), (SAMPLES_PER_HOUR, POINTS_PER_DAY));
-        // One second of processor time in ten seconds.
+        // One second of CPU time in ten seconds.
         let wanted = [10.0, 5.0, 100.0, 0.0, 0.0, 0.0, 2.0];
         assert_eq!(track.hour.back().unwrap().values, wanted);
         assert_eq!(track.day.back().unwrap().values, wanted);
@@ -381,7 +386,7 @@ mod tests {
         };
         assert_eq!(look(0, &["a", "b"]), (vec![], 2));
         assert_eq!(look(1, &["a", "b"]), (vec![20.0], 3));
-        // An update replaces one after the other.
+        // A rolling update replaces the containers one at a time.
         assert_eq!(look(2, &["b", "c"]), (vec![20.0, 10.0], 3));
         assert_eq!(look(3, &["c", "d"]), (vec![20.0, 10.0, 10.0], 3));
         assert_eq!(look(4, &[]).0.len(), 3);

@@ -1,7 +1,7 @@
-//! The trace of jobs: an event for each step of each run, in a file or in PostgreSQL.
+//! The job trace, which exports an event for each step of each run to a file or PostgreSQL.
 //!
-//! The events follow from the difference between the state that was written last and the present one. So a target that was away
-//! gets what it has missed, as far as the history still has it, and nothing piles up here meanwhile.
+//! Events are derived by comparing the last exported state with the current one. No queue builds up while the
+//! target is unavailable, and missed events are backfilled from the retained job history.
 
 mod file;
 mod postgres;
@@ -21,13 +21,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The time between two writes, and between two that fail.
+/// The interval between successful writes.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(3);
-/// The events of so many runs are written together.
+/// The maximum number of runs per write.
 const BATCH_SIZE: usize = 1000;
 
-/// Where the trace goes. Printed, it shows no password.
+/// The destination of the job trace. Its `Debug` output omits the password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
     /// A file with a line of JSON for each event.
@@ -36,7 +36,7 @@ pub enum Target {
     Postgres(Box<tokio_postgres::Config>),
 }
 
-/// A text that is not a [`Target`]. It is not repeated, because it may contain a password.
+/// The error for a string that is not a valid [`Target`]. It omits the input, which may contain a password.
 #[derive(Debug, thiserror::Error)]
 #[error("expected {}", InvalidTarget::EXPECTED)]
 pub struct InvalidTarget;
@@ -58,12 +58,12 @@ impl FromStr for Target {
     }
 }
 
-/// Why the trace can't be written now.
+/// The error from the most recent job trace write.
 #[derive(Debug, Default)]
 pub struct LastError(Mutex<Option<String>>);
 
 impl LastError {
-    /// The reason, if the last write has failed.
+    /// Returns the error message if the last write failed.
     pub fn get(&self) -> Option<String> {
         self.0.lock().clone()
     }
@@ -72,7 +72,7 @@ impl LastError {
 /// One event. The fields are the columns of the table.
 #[derive(Debug, Clone, Serialize)]
 struct Event<'r> {
-    /// The same on every manager.
+    /// A deterministic ID that is the same on every manager.
     id: String,
     time: Timestamp,
     job: &'r str,
@@ -89,7 +89,7 @@ struct Event<'r> {
     reason: &'r str,
 }
 
-/// All events of a run so far: its start, the end of each attempt, its end.
+/// Returns a run's events so far: its start, the end of each attempt, and its end.
 fn events(run: &Run) -> Vec<Event<'_>> {
     let event = |name: &str, time, state, reason| Event {
         id: format!("{}.{name}", run.id),
@@ -128,7 +128,7 @@ fn events(run: &Run) -> Vec<Event<'_>> {
     all
 }
 
-/// The events that a run did not have before.
+/// Returns the events that a change added to a run.
 fn new_events<'r>(change: &Changed<'r, Run>) -> Vec<Event<'r>> {
     let known: HashSet<String> =
         change.before.into_iter().flat_map(|run| events(run)).map(|event| event.id).collect();

@@ -1,13 +1,27 @@
-//! Observes one node and its cluster.
+//! Metrics, usage history and alerts for a node and its cluster.
 //!
-//! | module | what it provides |
+//! [`Monitor`] holds the monitored components and the collected results. Every node reports on itself.
+//! Managers also report on the cluster, using their local copy of its state.
+//!
+//! | Module | Purpose |
 //! |---|---|
-//! | [`metrics`] | `/metrics` for Prometheus |
-//! | [`history`] | the resource usage of the last day, for the dashboard's charts |
-//! | [`alerts`] | rules, the active alerts, and their webhooks |
-//! | [`status`] | the alerts of all nodes, for `gantry status` |
-//! | [`job_trace`] | the events of jobs, in a file or in PostgreSQL |
-//! | [`container_logs`] | the output of containers, for OpenTelemetry |
+//! | [`metrics`] | The Prometheus `/metrics` endpoint |
+//! | [`history`] | The last day's resource usage, for the dashboard's charts |
+//! | [`alerts`] | Alert rules, evaluation and webhooks |
+//! | [`status`] | The alerts of all nodes, for `gantry status` |
+//! | [`job_trace`] | Export of job events to a file or PostgreSQL |
+//! | [`container_logs`] | Export of container output to OpenTelemetry |
+//!
+//! # Examples
+//!
+//! ```
+//! use gantry_monitoring::alerts::rules::Rules;
+//!
+//! let json = r#"{"off": ["ClockOff"], "limits": {"DiskFull": 20}}"#;
+//! let rules: Rules = serde_json::from_str(json).unwrap();
+//! assert!(!rules.has("ClockOff"));
+//! assert_eq!(rules.limits.disk_full, 20);
+//! ```
 
 pub mod alerts;
 pub mod container_logs;
@@ -25,10 +39,11 @@ use gantry_model::container::ContainerStatus;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// So many containers are read at the same time.
+/// The number of containers whose statistics are read concurrently.
 const READ_CONCURRENCY: usize = 8;
 
-/// Labels that tell to what a container belongs, with their names in figures (cAdvisor's) and in logs (OpenTelemetry's).
+/// The container labels to export, each with its metric label name (cAdvisor) and log attribute name
+/// (OpenTelemetry).
 const EXPORTED_LABELS: [(&str, &str, &str); 3] = [
     (
         LABEL_PROJECT,
@@ -47,46 +62,46 @@ const EXPORTED_LABELS: [(&str, &str, &str); 3] = [
     ),
 ];
 
-/// The settings of monitoring.
+/// The daemon's monitoring configuration.
 #[derive(Debug)]
 pub struct MonitorSettings {
-    /// The directory whose file system is watched.
+    /// The daemon's data directory, whose filesystem usage is monitored.
     pub data_root: PathBuf,
-    /// The file that changes the alert rules.
+    /// The path of the custom alert rules file, if any.
     pub alert_rules: Option<PathBuf>,
     /// The URLs that are notified of alerts.
     pub alert_webhooks: Vec<String>,
-    /// How webhooks are reached.
+    /// The HTTP client settings for webhooks.
     pub http: Arc<gantry_http_client::Config>,
     /// Certificate files whose expiry raises an alert, each with the name of the server that uses it.
     pub certificates: Vec<(&'static str, PathBuf)>,
 }
 
-/// What is observed, and the results.
+/// The monitored components of a node, and the collected history and alerts.
 pub struct Monitor {
-    /// The settings.
+    /// The monitoring configuration.
     pub settings: MonitorSettings,
     /// The node's name.
     pub name: String,
-    /// The machine.
+    /// Information about the host machine.
     pub host: gantry_linux::host::Host,
-    /// Containers and volumes.
+    /// The engine, which provides container and volume statistics.
     pub engine: Engine,
-    /// Images.
+    /// The image store.
     pub images: Arc<gantry_images::Store>,
-    /// Local networks.
+    /// The manager of node-local networks.
     pub networks: Arc<gantry_network::Networks>,
     /// The reverse proxy.
     pub http_ingress: Arc<gantry_router::HttpIngress>,
-    /// The cluster.
+    /// The handle for reading the cluster state and querying other nodes.
     pub cluster: Cluster,
     /// The node's registry, if it stores its content on this disk.
     pub registry: Option<Arc<gantry_registry::Registry>>,
     /// The garbage collector.
     pub collector: Arc<gantry_gc::Collector>,
-    /// The injected faults.
+    /// The fault injection agent.
     pub faults: Arc<gantry_executor::faults::FaultAgent>,
-    /// Why the job trace cannot be written.
+    /// The error from the last job trace write, if it failed.
     pub job_trace: job_trace::LastError,
     /// The usage history.
     pub history: history::History,
@@ -97,13 +112,14 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// What `keep` takes of each running container, with what that uses now. A few are read at the same time.
+    /// Reads the statistics of all running containers, each paired with the data that `keep` extracts from
+    /// its view.
     async fn running<T>(&self, keep: fn(ContainerView) -> T) -> Vec<(T, Stats)> {
         let read = stream::iter(self.engine.containers.each()).map(|view| async move {
             if view.state.status != ContainerStatus::Running {
                 return None;
             }
-            // It may have ended meanwhile.
+            // The container may have exited since it was listed.
             let stats = self.engine.containers.stats(view.id.as_str()).await.ok()?;
             Some((keep(view), stats))
         });

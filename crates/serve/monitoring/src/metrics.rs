@@ -1,9 +1,8 @@
-//! `GET /metrics`: the figures of this node, in the text that Prometheus reads (OpenMetrics 1.0). They are taken when
-//! somebody asks.
+//! `GET /metrics`: this node's Prometheus metrics in OpenMetrics 1.0 format, collected on each scrape.
 //!
-//! Figures of containers have cAdvisor's names and labels, those of the process the names of Prometheus' own clients. So
-//! existing dashboards fit. All others begin with `gantry_`. There are a few for each running container, each service and
-//! each network. Of each kind only [`MAX_LABELED_OBJECTS`] are named, and a figure tells how many are left out.
+//! Container metrics use cAdvisor's names and labels, and process metrics use those of the Prometheus client
+//! libraries, so existing dashboards work. All other names start with `gantry_`. Per-object series are
+//! limited to `MAX_LABELED_OBJECTS` of each kind, and a gauge reports how many were omitted.
 
 mod containers;
 mod http_ingress;
@@ -30,24 +29,24 @@ use std::sync::Arc;
 
 const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// So many containers, services, networks and jobs are named at most.
+/// The maximum number of containers, services, networks or jobs that get their own series.
 const MAX_LABELED_OBJECTS: usize = 1000;
 
-/// Keeps the first of a list. Returns the figure that tells how many were left out.
+/// Truncates `all` to the cardinality limit, and returns a gauge with the number of omitted objects.
 fn bound<T>(all: &mut Vec<T>, name: &'static str) -> Metric {
     let left_out = all.len().saturating_sub(MAX_LABELED_OBJECTS);
     all.truncate(MAX_LABELED_OBJECTS);
-    Metric::gauge(name, "So many have no figures of their own, because there are too many")
+    Metric::gauge(name, "Number of objects omitted from per-object metrics because of the cardinality limit")
         .with_value(number(left_out))
 }
 
-/// Names of labels with their values.
+/// Label name and value pairs.
 type Labels = Vec<(&'static str, String)>;
 
-/// One figure.
+/// A metric family and its samples.
 #[derive(Debug)]
 struct Metric {
-    /// Its name, without `_total`.
+    /// The metric name without the `_total` suffix.
     name: &'static str,
     help: &'static str,
     kind: MetricType,
@@ -55,36 +54,35 @@ struct Metric {
 }
 
 impl Metric {
-    /// Something that only grows until the daemon, the container or the machine starts again.
+    /// Creates a counter, which resets only when the daemon, container or host restarts.
     fn counter(name: &'static str, help: &'static str) -> Metric {
         Metric { name, help, kind: MetricType::Counter, values: Vec::new() }
     }
 
-    /// Something that goes up and down.
     fn gauge(name: &'static str, help: &'static str) -> Metric {
         Metric { kind: MetricType::Gauge, ..Metric::counter(name, help) }
     }
 
-    /// The same with its only value.
+    /// Adds an unlabeled sample.
     fn with_value(mut self, value: f64) -> Metric {
         self.values.push((Labels::new(), value));
         self
     }
 
-    /// The same with a value for each state, size or whatever a label tells.
+    /// Adds one sample for each value of `label`.
     fn by<'a>(mut self, label: &'static str, values: impl IntoIterator<Item = (&'a str, f64)>) -> Metric {
         self.values.extend(values.into_iter().map(|(name, value)| (vec![(label, name.to_owned())], value)));
         self
     }
 }
 
-/// Counts fit into the numbers of figures.
+/// Converts a count to a metric value. Realistic counts fit in an `f64` without loss.
 #[allow(clippy::cast_precision_loss)]
 pub(crate) fn number(count: impl TryInto<u64>) -> f64 {
     count.try_into().unwrap_or_default() as f64
 }
 
-/// The figures of one moment.
+/// The metrics of one scrape.
 #[derive(Debug)]
 struct Snapshot(Vec<Metric>);
 
@@ -104,12 +102,16 @@ impl Collector for Snapshot {
     }
 }
 
-/// The endpoint alone, for an address that everybody may reach.
+/// Returns a router that serves only `/metrics`, for an unauthenticated listener.
 pub fn router(monitor: Arc<Monitor>) -> Router {
     Router::new().route("/metrics", axum::routing::get(async move || render(&monitor).await))
 }
 
 /// Collects all metrics, and returns them as an OpenMetrics response.
+///
+/// # Errors
+///
+/// Returns 500 if the metrics cannot be encoded.
 pub async fn render(monitor: &Monitor) -> Reply {
     let mut metrics = node::metrics(monitor);
     metrics.extend(containers::metrics(monitor).await);
@@ -122,7 +124,7 @@ pub async fn render(monitor: &Monitor) -> Reply {
     registry.register_collector(Box::new(Snapshot(metrics)));
     let mut text = String::new();
     text::encode(&mut text, &registry)
-        .map_err(|error| ApiError::internal(format!("write the figures: {error}")))?;
+        .map_err(|error| ApiError::internal(format!("failed to encode the metrics: {error}")))?;
     let mut answer = Response::new(Body::from(text));
     answer.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(CONTENT_TYPE));
     Ok(answer)

@@ -14,12 +14,12 @@ use tokio::sync::Mutex;
 
 /// How long another node may take to list its alerts.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Up to this many other nodes are asked for each report.
+/// The maximum number of other nodes for which every report sends fresh requests.
 const MAX_UNCACHED_NODES: usize = 10;
-/// How long the responses of more nodes are reused.
+/// How long responses are cached in larger clusters.
 const MAX_CACHE_AGE: Duration = Duration::from_secs(15);
 
-/// The alerts of other nodes, and a sentence for each node that did not respond.
+/// The alerts of other nodes, and a message for each node that did not respond.
 type Responses = (Vec<Alert>, Vec<String>);
 
 /// Fetches the alerts of the other nodes. In a large cluster, all clients share one round of requests.
@@ -28,7 +28,7 @@ pub struct RemoteAlerts(Mutex<Option<(Instant, Responses)>>);
 
 impl RemoteAlerts {
     async fn get(&self, cluster: &Cluster, state: &State, own: &NodeId) -> Responses {
-        // A node that is down has the alert NodeDown.
+        // Skip nodes that are down, which the NodeDown alert already covers.
         let others: Vec<(NodeId, Vec<u8>)> = state
             .nodes()
             .iter()
@@ -101,7 +101,7 @@ pub async fn report(monitor: &Monitor) -> StatusReport {
     report
 }
 
-/// Returns why a member of a cluster does not take part in it.
+/// Returns the reason that a cluster member is not currently participating, if any.
 fn membership_problem(info: &LocalInfo) -> Option<String> {
     match info.local_node_state {
         _ if !info.error.is_empty() => Some(info.error.clone()),

@@ -53,8 +53,8 @@ impl CertificateCache {
     }
 }
 
-/// Returns the severity and a phrase such as "expires in 5 days", if fewer than `limit` days are left. `until` is in
-/// seconds since the Unix epoch.
+/// Returns the severity and a phrase such as "expires in 5 days", if fewer than `limit` days are left.
+/// `until` is in seconds since the Unix epoch.
 pub fn expiry(until: i64, now: Timestamp, limit: i64) -> Option<(Severity, String)> {
     Some(match (until - now.as_second()).div_euclid(86_400) {
         days if days >= limit => return None,
@@ -96,14 +96,15 @@ pub fn sites(
             .summary(format!("The certificate for {} in secret {secret} {when}.{users}", hosts.join(", ")));
         let Some(renew_at) = certificate.renewed else {
             return Some(alert.advice(
-                "Add a new certificate with its chain and key: `gantry secret create --label gantry.http.certificate= NAME FILE`",
+                "Add a new certificate with its chain and key: `gantry secret create --label \
+                 gantry.http.certificate= NAME FILE`",
             ));
         };
         // A short-lived ACME certificate is always close to its expiry.
         if now.as_second() < renew_at {
             return None;
         }
-        // The secret of a host that no route uses any more stays, but has no resource and is not renewed.
+        // When no route uses a host anymore, its secret remains but has no resource and is not renewed.
         let resource = state.resources().all::<Certificate>().find(|it| it.status.secret == *secret)?;
         let host = &resource.metadata.name;
         let advice =

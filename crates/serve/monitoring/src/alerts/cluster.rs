@@ -1,4 +1,5 @@
-//! What a manager sees: lost nodes and managers, broken paths, services that lack containers, jobs in trouble.
+//! Cluster alerts, evaluated on managers: unreachable nodes and managers, broken network paths, missing tasks
+//! and failing jobs.
 
 use super::crash_loops::CrashLoops;
 use super::rules::Rules;
@@ -21,18 +22,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An update that was taken back is told for so many seconds.
+/// How long an automatic rollback is reported, in seconds.
 const ROLLBACK_WINDOW_SECS: i64 = 3600;
-/// So many jobs are named. A cluster without room may have thousands that are late.
+/// The maximum number of job alerts. A cluster without free capacity may have thousands of late jobs.
 const MAX_JOB_ALERTS: usize = 100;
 
-/// All alerts of the cluster; none on other nodes.
+/// Evaluates the cluster rules. Returns no alerts unless this node is a manager.
 pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
     let nodes = monitor.cluster.known_nodes();
     let Some(state) = monitor.cluster.known_state() else { return Vec::new() };
     let now = Timestamp::now();
     let mut alerts = managers(&nodes, monitor.cluster.majority(), &monitor.cluster.info().error);
-    // A manager without a leader knows nothing new about the others.
+    // Without a leader, this manager's view of the cluster is stale.
     if alerts.iter().all(|alert| alert.rule != "NoLeader") {
         alerts.extend(nodes.iter().filter_map(lost));
         alerts.extend(nodes.iter().filter_map(|node| incomplete_drain(&state, node)));
@@ -74,14 +75,17 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
 }
 
 fn refused_certificates(state: &State) -> impl Iterator<Item = Alert> {
-    state.resources().all::<Certificate>().filter(|certificate| certificate.status.failures > 0).map(|certificate| {
-        let host = &certificate.metadata.name;
-        let summary = format!("There is no new certificate for {host}: {}.", certificate.status.error);
-        let advice = format!(
-            "{host} must lead to a node of this cluster, and ports 80 or 443 must be open. It is tried again later, or at once after `gantry resource rm certificate {host}`"
-        );
-        Alert::new("CertificateRefused", Severity::Warning, host).summary(summary).advice(advice)
-    })
+    state.resources().all::<Certificate>().filter(|certificate| certificate.status.failures > 0).map(
+        |certificate| {
+            let host = &certificate.metadata.name;
+            let summary = format!("Failed to obtain a certificate for {host}: {}.", certificate.status.error);
+            let advice = format!(
+                "{host} must resolve to a node of this cluster, and port 80 or 443 must be open. The request \
+             is retried automatically. To retry now: `gantry resource rm certificate {host}`"
+            );
+            Alert::new("CertificateRefused", Severity::Warning, host).summary(summary).advice(advice)
+        },
+    )
 }
 
 fn invalid_resources(state: &State) -> impl Iterator<Item = Alert> {
@@ -104,7 +108,7 @@ fn invalid_services(state: &State) -> impl Iterator<Item = Alert> {
     })
 }
 
-/// How many tasks of each service have failed lately; empty on nodes that are no managers.
+/// Returns the number of recent task failures per service. The list is empty unless this node is a manager.
 pub fn failures(monitor: &Monitor) -> Vec<(String, usize)> {
     let Some(state) = monitor.cluster.known_state() else { return Vec::new() };
     let loops = monitor.alerts.crash_loops.lock();
@@ -118,7 +122,8 @@ fn name(node: &Node) -> &str {
     &node.description.hostname
 }
 
-/// Without a `majority` the store is an etcd. `trouble` is what the store waits for.
+/// Returns the alerts for a missing leader or unreachable managers. `majority` is the Raft quorum size, or
+/// `None` with etcd. `trouble` is the store's current error.
 fn managers(nodes: &[Node], majority: Option<usize>, trouble: &str) -> Vec<Alert> {
     let all: Vec<&Node> = nodes.iter().filter(|node| node.manager_status.is_some()).collect();
     let status = |node: &Node| node.manager_status.clone().unwrap_or_default();
@@ -130,20 +135,21 @@ fn managers(nodes: &[Node], majority: Option<usize>, trouble: &str) -> Vec<Alert
     if !all.is_empty() && !all.iter().any(|node| status(node).leader) {
         let (reason, remedy) = match majority {
             Some(majority) => (
-                format!("of {} at least {majority} must reach one another", all.len()),
-                "Start the other managers again. If they are lost for ever: `gantry swarm repair`",
+                format!("quorum requires {majority} of {} managers", all.len()),
+                "Restart the other managers. If they are permanently lost: `gantry swarm repair`",
             ),
             None => (
                 format!(
-                    "none holds the lease in etcd{}{trouble}",
+                    "no manager holds the lease in etcd{}{trouble}",
                     if trouble.is_empty() { "" } else { ": " }
                 ),
-                "Look at etcd, and at what each manager says of it: `gantry swarm store inspect`",
+                "Check etcd, and the store status on each manager: `gantry swarm store inspect`",
             ),
         };
         let reason = reason.trim_end_matches('.');
-        let summary =
-            format!("The managers have no leader: {reason}. Containers run on, but nothing can be changed.");
+        let summary = format!(
+            "The managers have no leader: {reason}. Containers keep running, but nothing can be changed."
+        );
         return vec![
             Alert::new("NoLeader", Severity::Critical, "managers").summary(summary).advice(remedy).after(10),
         ];
@@ -153,11 +159,11 @@ fn managers(nodes: &[Node], majority: Option<usize>, trouble: &str) -> Vec<Alert
     }
     let left = all.len() - silent.len();
     let more = match left.saturating_sub(majority.unwrap_or(1)) {
-        0 => "If one more is lost, nothing can be changed".to_owned(),
-        more => format!("{more} more may be lost until nothing can be changed"),
+        0 => "If one more is lost, the cluster cannot accept changes".to_owned(),
+        more => format!("The cluster can tolerate losing {more} more"),
     };
-    let summary = format!("The other managers do not reach {}. {more}.", silent.join(", "));
-    let advice = "Start it again, or put another node in its place: `gantry node promote NODE`";
+    let summary = format!("The other managers cannot reach {}. {more}.", silent.join(", "));
+    let advice = "Restart the manager, or promote another node: `gantry node promote NODE`";
     vec![
         Alert::new("ManagerLost", Severity::Critical, silent.join(", "))
             .summary(summary)
@@ -172,8 +178,8 @@ fn lost(node: &Node) -> Option<Alert> {
     }
     let reason =
         if node.status.message.is_empty() { String::new() } else { format!(" ({})", node.status.message) };
-    let summary = format!("Node {} does not answer{reason}.", name(node));
-    let advice = "Its tasks are started elsewhere, except those with volumes. Look at the machine and at its daemon: `systemctl status gantry`";
+    let summary = format!("Node {} is not responding{reason}.", name(node));
+    let advice = "Its tasks are rescheduled, except those with volumes. Check the machine and its daemon: `systemctl status gantry`";
     Some(
         Alert::new("NodeDown", Severity::Critical, name(node))
             .summary(summary)
@@ -182,7 +188,8 @@ fn lost(node: &Node) -> Option<Alert> {
     )
 }
 
-/// A drain lets a one-off writer finish, but a server with `restart: "no"` never does.
+/// Returns the alert for a drained node that still runs one-off tasks. A drain waits for them to finish,
+/// which a server with `restart: "no"` never does.
 fn incomplete_drain(state: &State, node: &Node) -> Option<Alert> {
     if node.availability() != Availability::Drain {
         return None;
@@ -206,7 +213,7 @@ fn incomplete_drain(state: &State, node: &Node) -> Option<Alert> {
 fn paths(node: &Node) -> impl Iterator<Item = Alert> {
     node.paths.iter().map(|path| {
         let about = format!("{} – {}", name(node), path.peer);
-        let advice = "Containers of the two nodes don't reach one another. On both, check firewall and route: `gantry doctor`";
+        let advice = "Containers on these nodes cannot reach each other. Check the firewall and routes on both: `gantry doctor`";
         Alert::new("PathBroken", Severity::Critical, about).summary(&path.detail).advice(advice).after(10)
     })
 }
@@ -214,8 +221,8 @@ fn paths(node: &Node) -> impl Iterator<Item = Alert> {
 fn clock(node: &Node) -> Option<Alert> {
     let span = duration::format(Duration::from_secs((node.clock_skew.unsigned_abs() + 500) / 1000));
     let side = if node.clock_skew > 0 { "ahead of" } else { "behind" };
-    let summary = format!("The clock of node {} is {span} {side} that of the cluster.", name(node));
-    let advice = "Jobs start in time, but logs and programs there have the wrong one. Let it follow a time server: `timedatectl set-ntp true`";
+    let summary = format!("The clock of node {} is {span} {side} the cluster time.", name(node));
+    let advice = "Jobs still start on schedule, but logs and processes on the node have the wrong time. Enable time synchronization: `timedatectl set-ntp true`";
     (node.clock_skew != 0).then(|| {
         Alert::new("ClockOff", Severity::Warning, name(node)).summary(summary).advice(advice).after(10)
     })
@@ -226,16 +233,12 @@ fn jobs(state: &State, now: Timestamp) -> Vec<Alert> {
     found.sort_by_key(|(_, trouble)| trouble.kind);
     let alert = |(name, JobProblem { kind, detail }): (String, JobProblem)| {
         let (rule, severity, advice) = match kind {
-            JobProblemKind::Failing => {
-                ("JobFails", Severity::Critical, "Its log may say more: `gantry job logs")
+            JobProblemKind::Failing => ("JobFails", Severity::Critical, "Check its logs: `gantry job logs"),
+            JobProblemKind::Stuck => {
+                ("JobStuck", Severity::Warning, "Check its runs and settings: `gantry job inspect --pretty")
             }
-            JobProblemKind::Stuck => (
-                "JobStuck",
-                Severity::Warning,
-                "Its runs and settings may say why: `gantry job inspect --pretty",
-            ),
             JobProblemKind::Late => {
-                ("JobLate", Severity::Warning, "See what it waits for: `gantry job history")
+                ("JobLate", Severity::Warning, "See why it is waiting: `gantry job history")
             }
         };
         let since = if kind == JobProblemKind::Failing { failing_since(state, &name) } else { None };
@@ -265,7 +268,8 @@ fn failed_run(run: &Run) -> Alert {
         .since(run.ended_at)
 }
 
-/// Returns the alert for a service in one of Swarm's job modes with a task that has failed and is not restarted.
+/// Returns the alert for a service in one of Swarm's job modes with a task that has failed and is not
+/// restarted.
 fn failed_job_service(state: &State, service: &Service) -> Option<Alert> {
     if !service.spec.mode.is_job() {
         return None;
@@ -286,8 +290,8 @@ fn failed_job_service(state: &State, service: &Service) -> Option<Alert> {
     )
 }
 
-/// The worst that is wrong with a service. A failed update is reported besides, so that it hides no outage, also
-/// when it is silenced.
+/// Returns a service's most severe alert. A failed update is reported in addition, so that it cannot mask an
+/// outage, even when silenced.
 fn service_alert(
     state: &State,
     service: &Service,
@@ -296,7 +300,7 @@ fn service_alert(
     rules: &Rules,
     now: Timestamp,
 ) -> Vec<Alert> {
-    // Nobody knows about a container whose node does not answer.
+    // The state of a container on an unreachable node is unknown.
     let is_known = |task: &&Arc<Task>| {
         task.status.state != TaskState::Running || task.status.condition.is_some() || serves(state, task)
     };
@@ -320,11 +324,13 @@ fn update(state: &State, service: &Service, reason: &str, now: Timestamp) -> Opt
     let seconds = |at: Time| now.as_second() - at.timestamp().as_second();
     match update.state {
         UpdateState::Paused | UpdateState::RollbackPaused => {
-            let summary = format!("The update of {name} stands still: {}.{reason}", update.message);
+            let summary = format!("The update of {name} is paused: {}.{reason}", update.message);
             let advice = if service.lifecycle().is_compose() {
                 "Fix the cause and run `gantry up`. If the old version can still use the data, `gantry rollback` returns to it".to_owned()
             } else {
-                format!("Return to the version before, or update it again: `gantry service rollback {name}`")
+                format!(
+                    "Update it again, or roll back to the previous version: `gantry service rollback {name}`"
+                )
             };
             Some(
                 Alert::new("UpdateFailed", Severity::Critical, name)
@@ -333,14 +339,14 @@ fn update(state: &State, service: &Service, reason: &str, now: Timestamp) -> Opt
                     .since(update.started_at),
             )
         }
-        // Only an automatic rollback leaves no previous spec. A manual one is a repair.
+        // Only an automatic rollback leaves no previous spec. A manual rollback needs no alert.
         UpdateState::RollbackCompleted
             if service.previous_spec.is_none()
                 && !was_deployed_since(state, service, update.completed_at)
                 && update.completed_at.is_some_and(|at| seconds(at) < ROLLBACK_WINDOW_SECS) =>
         {
-            let summary = format!("The last update of {name} failed, and the old version is back.{reason}");
-            let advice = format!("See why the new one did not run: `gantry service ps --no-trunc {name}`");
+            let summary = format!("The last update of {name} failed and was rolled back.{reason}");
+            let advice = format!("See why the new version failed: `gantry service ps --no-trunc {name}`");
             Some(
                 Alert::new("UpdateTakenBack", Severity::Warning, name)
                     .summary(summary)
@@ -352,7 +358,7 @@ fn update(state: &State, service: &Service, reason: &str, now: Timestamp) -> Opt
     }
 }
 
-/// Whether a later deployment has confirmed the version that a service has.
+/// Returns whether a successful deployment that started after `time` has applied the service.
 fn was_deployed_since(state: &State, service: &Service, time: Option<Time>) -> bool {
     let application =
         service.spec.labels.get(LABEL_STACK).and_then(|name| state.resources().get::<Application>(name));
@@ -396,9 +402,9 @@ fn missing(
     let latest = latest_tasks(state, service);
     let has_exited =
         latest.iter().any(|task| task.status.state == TaskState::Complete) && status.finished_tasks == 0;
-    let reason = if has_exited { " The reason: it exited with code 0, and is not restarted" } else { reason };
+    let reason = if has_exited { " Reason: it exited with code 0 and is not restarted" } else { reason };
     let summary = format!("Service {name} has {running} of {replicas} containers ready.{reason}");
-    // The delay is for problems that end by themselves.
+    // Skip the delay if the problem cannot resolve itself.
     let needs_user = latest.iter().any(|task| task.is_stopped_by_user() || task.is_paused());
     let timeout = if needs_user || has_exited { 0 } else { timeout };
     let advice = if latest.iter().any(|task| task.is_unhealthy()) {
@@ -406,7 +412,7 @@ fn missing(
             "An unhealthy container is not restarted. Check its log: `gantry service logs --tail 50 {name}`"
         )
     } else if latest.iter().any(|task| task.is_paused()) {
-        "Let it continue in the application's directory: `gantry compose unpause`".to_owned()
+        "Resume it from the application's directory: `gantry compose unpause`".to_owned()
     } else if (has_exited || latest.iter().any(|task| task.status.state == TaskState::Failed))
         && service.lifecycle().is_compose()
     {
@@ -416,7 +422,7 @@ fn missing(
     } else if latest.iter().any(|task| task.is_stopped_by_user()) {
         "Start it again in the application's directory: `gantry compose start`".to_owned()
     } else {
-        format!("See what the others wait for: `gantry service ps --no-trunc {name}`")
+        format!("See why the remaining tasks are not ready: `gantry service ps --no-trunc {name}`")
     };
     let absent = latest
         .into_iter()
@@ -431,11 +437,11 @@ fn missing(
     )
 }
 
-/// What the newest task with an error says.
+/// Formats the most recent task error as a summary suffix, or returns an empty string.
 fn reason(tasks: &[&Arc<Task>]) -> String {
     let told = tasks.iter().filter(|task| !task.status.err.is_empty());
     let newest = told.max_by_key(|task| task.status.timestamp);
-    newest.map(|task| format!(" The reason: {}", task.status.err.trim_end_matches('.'))).unwrap_or_default()
+    newest.map(|task| format!(" Reason: {}", task.status.err.trim_end_matches('.'))).unwrap_or_default()
 }
 
 #[cfg(test)]

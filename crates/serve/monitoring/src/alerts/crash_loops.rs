@@ -10,13 +10,13 @@ use gantry_planner::status::{first_failure, is_up_to_date, latest_tasks};
 use jiff::{SignedDuration, Timestamp};
 use std::collections::HashMap;
 
-/// How long a failure counts.
+/// The sliding window in which failures are counted.
 const WINDOW: SignedDuration = SignedDuration::from_mins(10);
-/// How long all tasks must run, at least, before a crash loop counts as over.
+/// The minimum time that all tasks must stay up for a crash loop to be considered resolved.
 const MIN_STABLE_RUN: SignedDuration = SignedDuration::from_secs(30);
 
-/// The recent failures of each service. They are collected over several evaluations, because the store keeps only
-/// the last few tasks of a slot.
+/// The recent failures of each service. They are collected over several evaluations, because the store keeps
+/// only the last few tasks of a slot.
 #[derive(Debug, Default)]
 pub struct CrashLoops(HashMap<ServiceId, Failures>);
 
@@ -38,8 +38,8 @@ fn ended_at(task: &Task) -> Option<Timestamp> {
     task.ended_at.or(task.status.timestamp).map(Time::timestamp)
 }
 
-/// With Compose's lifecycle, a program that should always run has also failed if it soon exits with 0. In Swarm, that is
-/// a common way to repeat a command.
+/// Returns whether a task failed. With the Compose lifecycle, this includes an always-restarted process that
+/// quickly exits with 0. In Swarm, that is a common way to repeat a command.
 fn is_failure(task: &Task) -> bool {
     if task.status.state != TaskState::Complete {
         return matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
@@ -53,7 +53,7 @@ fn is_failure(task: &Task) -> bool {
 }
 
 impl Failures {
-    /// Whether each replica has finished, or has run for twice as long as any restarted task lasted.
+    /// Returns whether each replica has finished, or has run twice as long as any restarted task lasted.
     fn is_stable(&self, state: &State, service: &Service, now: Timestamp) -> bool {
         let earliest = self.tasks.values().map(|(_, ended)| *ended).min();
         let restarted = self.tasks.values().filter(|(started, _)| *started > earliest);
@@ -70,8 +70,8 @@ impl Failures {
 }
 
 impl CrashLoops {
-    /// Records the failed tasks in the store. A service is forgotten when it has no recent failure with its current
-    /// spec, so deploying a fix resolves the alert. `now` is the cluster's time.
+    /// Records the failed tasks in the store. A service is forgotten when it has no recent failure with its
+    /// current spec, so deploying a fix resolves the alert. `now` is the cluster's time.
     pub fn observe(&mut self, state: &State, now: Timestamp) {
         let is_recent = |time: Timestamp| now.duration_since(time) < WINDOW;
         let mut known = std::mem::take(&mut self.0);
@@ -149,7 +149,8 @@ mod tests {
         Timestamp::from_second(second.into()).unwrap()
     }
 
-    /// Returns a state whose service `web` has one slot with tasks that ended at these seconds, in these states.
+    /// Returns a state whose service `web` has one slot with tasks that ended at these seconds, in these
+    /// states.
     fn history(ends: &[(u8, TaskState)]) -> State {
         let mut state = with_services(&[("web", &[])]);
         let web = state.service_named("web").unwrap().clone();

@@ -1,4 +1,4 @@
-//! What the user's own rules find: figures of this node and its containers, and on managers failures of services.
+//! Evaluates user-defined rules against node and container metrics and, on managers, service failure counts.
 
 use super::rules::{Metric, MetricScope, Rule, Rules};
 use super::{Alert, cluster};
@@ -10,10 +10,10 @@ use gantry_engine::ContainerView;
 use gantry_linux::host::Disk;
 use gantry_model::container::ContainerStatus;
 
-/// The label with the service of a container.
+/// The container label that holds the service name.
 const LABEL_SERVICE_NAME: &str = "com.docker.swarm.service.name";
 
-/// All alerts of own rules.
+/// Returns the alerts from all user-defined rules.
 pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
     if rules.own.is_empty() {
         return Vec::new();
@@ -79,7 +79,7 @@ fn container(monitor: &Monitor, rule: &Rule, view: &ContainerView) -> Option<Ale
     check(rule, &view.name, amount, number(memory))
 }
 
-/// The figure among those of a moment.
+/// Extracts one metric from a sample. Returns `None` for metrics that are not sampled.
 fn metric_value(figure: Metric, values: Values) -> Option<f64> {
     let [cpu, memory, received, sent, read, written, processes] = values.map(f64::from);
     match figure {
@@ -94,28 +94,28 @@ fn metric_value(figure: Metric, values: Values) -> Option<f64> {
     }
 }
 
-/// The alert if the amount is too much.
+/// Returns an alert if `amount` exceeds the rule's threshold. `whole` is the base for percentages.
 fn check(rule: &Rule, about: &str, amount: f64, whole: f64) -> Option<Alert> {
     if !rule.above.is_passed(amount, whole) {
         return None;
     }
     let what = match rule.figure {
-        Metric::Cpu => format!("uses {amount:.0} % of a processor"),
+        Metric::Cpu => format!("uses {amount:.0}% CPU"),
         Metric::Memory => format!("uses {} of memory", bytes(amount)),
-        Metric::Disk => format!("has {} on its disk, {:.0} %", bytes(amount), amount * 100.0 / whole),
-        Metric::Received => format!("receives {} in a second", bytes(amount)),
-        Metric::Sent => format!("sends {} in a second", bytes(amount)),
-        Metric::Read => format!("reads {} in a second", bytes(amount)),
-        Metric::Written => format!("writes {} in a second", bytes(amount)),
-        Metric::Processes => format!("has {amount:.0} processes"),
-        Metric::Restarts => format!("has failed {amount:.0} times"),
+        Metric::Disk => format!("uses {} of disk space ({:.0}%)", bytes(amount), amount * 100.0 / whole),
+        Metric::Received => format!("receives {} per second", bytes(amount)),
+        Metric::Sent => format!("sends {} per second", bytes(amount)),
+        Metric::Read => format!("reads {} per second", bytes(amount)),
+        Metric::Written => format!("writes {} per second", bytes(amount)),
+        Metric::Processes => format!("has a process count of {amount:.0}"),
+        Metric::Restarts => format!("has a failure count of {amount:.0}"),
     };
-    let advice = format!("This is the rule {} of this node's daemon.", rule.name);
+    let advice = format!("Triggered by the custom rule {} on this node.", rule.name);
     let alert = Alert::new(rule.name.clone(), rule.severity, about).summary(format!("{about} {what}."));
     Some(alert.advice(advice).after(rule.pending_for.as_secs()))
 }
 
-/// Amounts are counts of bytes, which are not below zero.
+/// Formats a byte count. The cast is safe because byte counts are never negative.
 #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 fn bytes(amount: f64) -> String {
     human_size(amount as u64)

@@ -7,13 +7,13 @@ use gantry_router::protocol::Metrics;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-/// How many evaluations count. They span a minute.
+/// The number of evaluations in the sliding window, which spans one minute.
 const WINDOW_SAMPLES: usize = 12;
 /// After this many evaluations without an error, and with enough requests, the service has recovered.
 const RECOVERY_SAMPLES: usize = 3;
-/// Fewer requests say nothing about a rate.
+/// The minimum number of requests for a meaningful error rate.
 const MIN_REQUESTS: u64 = 10;
-/// From this share of errors on, the alert is critical.
+/// The error percentage at which the alert becomes critical.
 const CRITICAL_PERCENT: u64 = 50;
 
 /// The recent responses of each service.
@@ -30,12 +30,13 @@ struct Counts {
 struct Samples {
     /// The router's counters at the last evaluation.
     total: Counts,
-    /// Their increases, the newest first.
+    /// The counter increases per evaluation, newest first.
     recent: VecDeque<Counts>,
 }
 
 impl HttpErrors {
-    /// Reads the router's counters, and returns the alerts for services with at least `limit` percent of errors.
+    /// Reads the router's counters, and returns the alerts for services with at least `limit` percent of
+    /// errors.
     pub async fn evaluate(&mut self, monitor: &Monitor, limit: u64) -> Vec<Alert> {
         let ingress = Arc::clone(&monitor.http_ingress);
         self.observe(gantry_task::spawn_blocking(move || ingress.metrics()).await.unwrap_or_default());
@@ -49,7 +50,7 @@ impl HttpErrors {
         let mut known = std::mem::take(&mut self.0);
         for Metrics { service, answers, .. } in metrics {
             let total = Counts { requests: answers.iter().sum(), errors: answers[4] };
-            // The router outlives the daemon, so the first counters may be of any age.
+            // The reverse proxy outlives the daemon, so the first sample only serves as a baseline.
             let Samples { total: before, mut recent } =
                 known.remove(&service).unwrap_or(Samples { total, recent: VecDeque::new() });
             // A restarted router counts from zero.
@@ -88,7 +89,7 @@ impl Samples {
 mod tests {
     use super::*;
 
-    /// Takes the router's counters of successes and errors at each evaluation.
+    /// Returns the alert severity after one evaluation per pair of success and error counters.
     fn severity(counters: &[(u64, u64)]) -> Option<Severity> {
         let mut all = HttpErrors::default();
         for &(successes, errors) in counters {

@@ -1,4 +1,4 @@
-//! What a node sees of itself: its disk, its certificates, its own containers.
+//! Node-local alerts, such as those for disk space, certificates and containers.
 
 use super::certificates::expiry;
 use super::rules::{Limits, Rules};
@@ -11,12 +11,12 @@ use gantry_model::container::ContainerStatus;
 use jiff::{SignedDuration, Timestamp};
 use std::path::Path;
 
-/// With less free space than this, in percent, hardly anything works.
+/// The free disk space percentage below which the alert becomes critical.
 const CRITICAL_FREE_PERCENT: u64 = 3;
 /// How long an out-of-memory kill is reported.
 const OOM_WINDOW: SignedDuration = SignedDuration::from_mins(10);
 
-/// All alerts of this node.
+/// Evaluates the built-in rules for this node.
 pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
     let limits = &rules.limits;
     let mut alerts: Vec<Alert> = disk(monitor, limits).into_iter().chain(filling(monitor)).collect();
@@ -32,25 +32,25 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
     alerts
 }
 
-/// Whoever looks for the cause of trouble has to know that it is meant.
+/// Returns an alert for each injected fault, so that operators know that the disruption is intentional.
 fn faults(monitor: &Monitor) -> impl Iterator<Item = Alert> {
     monitor.faults.injections.active().into_iter().map(|injection| {
         let (name, victim) = (injection.name, injection.victim.name);
-        let summary = format!("{victim} has the fault {name} on purpose.");
-        let advice = format!("It ends by itself. To end it now: `gantry fault stop {name}`");
+        let summary = format!("Fault {name} is being injected into {victim}.");
+        let advice = format!("It stops automatically. To stop it now: `gantry fault stop {name}`");
         Alert::new("FaultInjected", Severity::Warning, victim).summary(summary).advice(advice)
     })
 }
 
 fn job_trace(monitor: &Monitor) -> Option<Alert> {
-    let summary = format!("{} can't write the trace of jobs: {}.", monitor.name, monitor.job_trace.get()?);
-    let advice = "It is tried again, and catches up as far as the history of the jobs goes back.";
+    let summary = format!("{} cannot write the job trace: {}.", monitor.name, monitor.job_trace.get()?);
+    let advice = "The write is retried, and missed events are backfilled from the retained job history.";
     Some(Alert::new("JobTraceFails", Severity::Warning, &monitor.name).summary(summary).advice(advice))
 }
 
 fn filling(monitor: &Monitor) -> Option<Alert> {
     let summary = format!("{} on {}.", gantry_gc::warning(&monitor.collector)?, monitor.name);
-    let advice = "See what stays, and why: `gantry system df`";
+    let advice = "See what is being kept and why: `gantry system df`";
     Some(Alert::new("DiskFilling", Severity::Warning, &monitor.name).summary(summary).advice(advice))
 }
 
@@ -63,12 +63,12 @@ fn disk(monitor: &Monitor, limits: &Limits) -> Option<Alert> {
     let severity = if free < CRITICAL_FREE_PERCENT { Severity::Critical } else { Severity::Warning };
     let gigabytes = disk.free / 1_000_000_000;
     let summary = format!(
-        "The disk with {} on {} is nearly full: {gigabytes} GB are left, {free} %.",
+        "The disk that holds {} on {} is nearly full: {gigabytes} GB ({free}%) free.",
         monitor.settings.data_root.display(),
         monitor.name
     );
-    // Alerts are read on other nodes, too.
-    let advice = format!("Remove what nothing uses. On {}, run `gantry system prune --all`", monitor.name);
+    // Name the node, because the alert may be read elsewhere.
+    let advice = format!("Remove unused data. On {}, run `gantry system prune --all`", monitor.name);
     Some(Alert::new("DiskFull", severity, &monitor.name).summary(summary).advice(advice))
 }
 
@@ -81,25 +81,25 @@ fn certificate(monitor: &Monitor, of: &str, path: &Path, most: i64) -> Option<Al
     let (node, until) = (&monitor.name, monitor.alerts.certificates.lock().file_expiry(path)?);
     let (severity, when) = expiry(until, Timestamp::now(), most)?;
     let summary = format!("The certificate of {of} on {node} {when}: {}.", path.display());
-    let advice = "Put a new one in its place. The daemon takes that of the registry and the panel by itself, for that of the API it must be restarted.";
+    let advice = "Replace the file. Registry and dashboard certificates are reloaded automatically, but the API certificate requires a daemon restart.";
     Some(
         Alert::new("CertificateExpires", severity, format!("{of} on {node}")).summary(summary).advice(advice),
     )
 }
 
-/// Services have host names, but the router can't listen for them.
+/// Returns an alert if services have routes but the reverse proxy cannot listen.
 fn http_ingress(monitor: &Monitor) -> Option<Alert> {
     let reason = monitor.http_ingress.problems();
     if reason.is_empty() {
         return None;
     }
-    let summary =
-        format!("Services can't be reached by their host names on {}: {}.", monitor.name, reason.join("; "));
-    let advice = "`ss -ltnp` names the program that has the port. End it, or give the router another address (--http-ingress-listen, --http-ingress-tls-listen)";
+    let summary = format!("HTTP ingress is unavailable on {}: {}.", monitor.name, reason.join("; "));
+    let advice = "Find the process that holds the port with `ss -ltnp` and stop it, or give the reverse proxy another address (--http-ingress-listen, --http-ingress-tls-listen)";
     Some(Alert::new("FrontDoorClosed", Severity::Critical, &monitor.name).summary(summary).advice(advice))
 }
 
-/// Steps of controllers fail now and then, when another write is faster.
+/// Returns alerts for failing controllers. They fire after a minute, because occasional write conflicts are
+/// normal.
 fn controllers(monitor: &Monitor) -> impl Iterator<Item = Alert> {
     monitor.cluster.controllers().failures().into_iter().map(|failure| {
         let summary = format!(
@@ -128,7 +128,7 @@ fn out_of_memory(view: &ContainerView) -> Option<Alert> {
     })
 }
 
-/// Containers of services are their managers' matter.
+/// Returns the alert for a crashing or unhealthy standalone container. Managers report on service containers.
 fn container(view: &ContainerView, limits: &Limits) -> Option<Alert> {
     if view.spec.program.labels.contains_key("com.docker.swarm.task.id") {
         return None;
@@ -144,21 +144,20 @@ fn container(view: &ContainerView, limits: &Limits) -> Option<Alert> {
             view.state.exit_code,
             oom.map(|reason| format!(": {reason}")).unwrap_or_default()
         );
-        let advice = format!("Its log may say why: `gantry logs --tail 50 {name}`");
+        let advice = format!("Check its logs: `gantry logs --tail 50 {name}`");
         return Some(Alert::new("ContainerFails", Severity::Critical, name).summary(summary).advice(advice));
     }
     if !is_unhealthy(&view.state) {
         return None;
     }
     let summary = format!("Container {name} is unhealthy.");
-    let advice = format!(
-        "See what its health check says: `gantry inspect --format '{{{{json .State.Health}}}}' {name}`"
-    );
+    let advice =
+        format!("See the health check output: `gantry inspect --format '{{{{json .State.Health}}}}' {name}`");
     Some(Alert::new("ContainerUnhealthy", Severity::Warning, name).summary(summary).advice(advice))
 }
 
-/// Whether the last checks of a running container failed. One that has ended is told as unhealthy, too, because Docker
-/// does so.
+/// Returns whether a container is running and unhealthy. As in Docker, exited containers also report as
+/// unhealthy, so they must be excluded.
 fn is_unhealthy(state: &gantry_engine::StateView) -> bool {
     let health = state.health.as_ref().map(|health| health.status);
     state.status == ContainerStatus::Running && health == Some(HealthStatus::Unhealthy)

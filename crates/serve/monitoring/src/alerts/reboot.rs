@@ -11,7 +11,7 @@ const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 /// How long the alert lasts. A monitoring system that checks every five minutes must not miss it.
 const WINDOW: SignedDuration = SignedDuration::from_mins(10);
 
-/// Returns when a daemon first started after the last reboot, if that followed a boot in which a daemon ran.
+/// Returns when the last reboot was detected, or `None` if no daemon ran before the current boot.
 pub fn detect(monitor: &Monitor) -> Option<Timestamp> {
     let (boot_id, now) = (fs::read_to_string(BOOT_ID_PATH).ok()?, Timestamp::now());
     let rebooted_at = record(&monitor.settings.data_root.join("boot-id"), boot_id.trim(), now);
@@ -21,7 +21,8 @@ pub fn detect(monitor: &Monitor) -> Option<Timestamp> {
     rebooted_at
 }
 
-/// The file has the boot id and, after a reboot, the time at which that was noticed.
+/// Updates the file that stores the boot ID and the time at which a reboot was detected, and returns that
+/// time.
 fn record(file: &Path, boot_id: &str, now: Timestamp) -> Option<Timestamp> {
     let stored = fs::read_to_string(file).unwrap_or_default();
     let mut words = stored.split_whitespace();
@@ -31,7 +32,7 @@ fn record(file: &Path, boot_id: &str, now: Timestamp) -> Option<Timestamp> {
         None => (format!("{boot_id}\n"), None),
     };
     if let Err(error) = fs::write(file, text) {
-        tracing::warn!(%error, "write {}; the next reboot may raise no alert", file.display());
+        tracing::warn!(%error, "failed to write {}; the next reboot may not raise an alert", file.display());
     }
     rebooted_at
 }

@@ -5,11 +5,11 @@ use gantry_model::http_ingress::{self, HttpIngressService};
 use gantry_planner::State;
 use gantry_router::labels::{self, NamedMiddlewares};
 
-/// A route may use a middleware of a service that the same deployment creates later.
+/// The delay before firing, because a route may use a middleware that the same deployment creates later.
 const PENDING_SECS: u64 = 30;
 
-/// The alerts for the labels that were last seen. Parsing compiles regular expressions, so it is repeated only after a
-/// change.
+/// The alerts for the labels that were last seen. Parsing compiles regular expressions, so it is repeated
+/// only after a change.
 #[derive(Debug, Default)]
 pub struct InvalidRoutes {
     services: Vec<HttpIngressService>,

@@ -1,7 +1,8 @@
-//! The rules of alerts that users change: a JSON file with limits of the built-in rules, names of rules that are off, and
-//! rules of their own.
+//! The alert rules file: JSON that sets thresholds for built-in rules, disables rules and defines custom
+//! ones.
 //!
-//! The file is read again at each look. If it can't be used any more, the last good rules stay, and that is an alert itself.
+//! The file is reloaded on every evaluation. If it becomes invalid, the last valid rules stay in effect and
+//! an alert is raised.
 
 use super::{Alert, Severity};
 use crate::metrics::number;
@@ -13,7 +14,7 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The built-in rules.
+/// The names of the built-in rules.
 const BUILT_IN: &[&str] = &[
     "NoLeader",
     "ManagerLost",
@@ -49,38 +50,38 @@ const BUILT_IN: &[&str] = &[
     "VolumeMoveFailed",
     INVALID_RULES_ALERT,
 ];
-/// The rule about the file itself.
+/// The alert for an invalid rules file.
 const INVALID_RULES_ALERT: &str = "RulesRefused";
 
-/// All rules.
+/// The contents of the rules file.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Rules {
-    /// Names of built-in rules that are not looked at.
+    /// The names of the disabled built-in rules.
     #[serde(deserialize_with = "built_in")]
     off: Vec<String>,
-    /// When built-in rules speak.
+    /// The thresholds of the built-in rules.
     pub limits: Limits,
-    /// The user's own rules.
+    /// The user-defined rules.
     #[serde(rename = "rules", deserialize_with = "own")]
     pub own: Vec<Rule>,
 }
 
-/// When built-in rules speak.
+/// The thresholds of the built-in rules.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "PascalCase")]
 pub struct Limits {
-    /// Free space in percent.
+    /// The free disk space percentage below which `DiskFull` fires.
     pub disk_full: u64,
-    /// Days before the end.
+    /// The number of days before expiry at which `CertificateExpires` fires.
     pub certificate_expires: i64,
-    /// Seconds for which a service may lack containers.
+    /// The number of seconds that a service may lack tasks before `TasksMissing` fires.
     pub tasks_missing: u64,
-    /// Failed tasks of a service within ten minutes.
+    /// The number of task failures within ten minutes at which `TaskFails` fires.
     pub task_fails: usize,
-    /// Starts by the restart policy.
+    /// The number of automatic restarts at which `ContainerFails` fires.
     pub container_fails: u64,
-    /// Percent of the requests to a service that fail with a 5xx status.
+    /// The percentage of 5xx responses at which `HttpErrors` fires.
     pub http_errors: u64,
 }
 
@@ -97,72 +98,72 @@ impl Default for Limits {
     }
 }
 
-/// A rule of the user's: a figure is above a limit for some time.
+/// A user-defined rule that fires when a metric stays above a threshold.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(try_from = "RawRule")]
 pub struct Rule {
-    /// Its name.
+    /// The unique rule name, which is also the alert name.
     pub name: String,
-    /// What is looked at.
+    /// The metric to check.
     pub figure: Metric,
-    /// Whose figure.
+    /// The nodes or containers that the rule applies to.
     pub about: MetricScope,
-    /// More than this is too much.
+    /// The threshold that the metric must exceed.
     pub above: Limit,
-    /// For how long.
+    /// How long the threshold must be exceeded before the alert fires.
     pub pending_for: Duration,
-    /// How bad it is.
+    /// The severity of the resulting alert.
     pub severity: Severity,
 }
 
-/// Figures that have limits.
+/// A metric that custom rules can check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Metric {
-    /// Percent of one processor.
+    /// CPU usage as a percentage of one CPU.
     Cpu,
-    /// Bytes in use.
+    /// Memory usage in bytes.
     Memory,
-    /// Bytes in use on the disk with the daemon's data. Only nodes have it.
+    /// Bytes used on the filesystem of the data directory. Available only for nodes.
     Disk,
-    /// Bytes in a second.
+    /// Network bytes received per second.
     Received,
-    /// Bytes in a second.
+    /// Network bytes sent per second.
     Sent,
-    /// Bytes in a second.
+    /// Disk bytes read per second.
     Read,
-    /// Bytes in a second.
+    /// Disk bytes written per second.
     Written,
-    /// Processes and threads.
+    /// The number of processes and threads.
     Processes,
-    /// Starts of a container by its restart policy, or failed tasks of a service within ten minutes.
+    /// A container's automatic restarts, or a service's task failures within ten minutes.
     Restarts,
 }
 
-/// Whose figure a rule looks at.
+/// The objects that a custom rule applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MetricScope {
-    /// Nodes with such a name.
+    /// Nodes whose name matches the pattern.
     Node(Glob),
-    /// Containers with such a name.
+    /// Containers whose name matches the pattern.
     Container(Glob),
-    /// Each container of services with such a name.
+    /// Each container of the services whose name matches the pattern.
     Service(Glob),
-    /// Containers with this label, and this value if there is one.
+    /// Containers with this label key and, if given, this value.
     Label(String, Option<String>),
 }
 
-/// A limit.
+/// The threshold of a custom rule.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Limit {
-    /// In the figure's own unit.
+    /// An absolute value in the metric's unit.
     Amount(f64),
-    /// In percent of what there is.
+    /// A percentage of the total capacity.
     Share(f64),
 }
 
 impl Limit {
-    /// Whether an amount is too much, where this much may be used.
+    /// Returns whether `amount` exceeds the threshold, given a total capacity of `whole`.
     pub fn is_passed(self, amount: f64, whole: f64) -> bool {
         match self {
             Limit::Amount(limit) => amount > limit,
@@ -171,7 +172,7 @@ impl Limit {
     }
 }
 
-/// A rule as users write it.
+/// An unvalidated rule from the rules file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawRule {
@@ -187,7 +188,7 @@ struct RawRule {
     severity: Option<Severity>,
 }
 
-/// `80`, `"80%"` or `"1.5g"`.
+/// A threshold as written in the file, such as `80`, `"80%"` or `"1.5g"`.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Number {
@@ -195,7 +196,7 @@ enum Number {
     Text(String),
 }
 
-/// A rule that cannot be used.
+/// A custom rule that failed validation.
 #[derive(Debug, thiserror::Error)]
 #[error("rule {name:?}: {problem}")]
 pub struct InvalidRule {
@@ -205,17 +206,17 @@ pub struct InvalidRule {
 
 #[derive(Debug, thiserror::Error)]
 enum RuleProblem {
-    #[error("its name may have letters, digits and _ only")]
+    #[error("the name may contain only letters, digits and underscores")]
     Name,
-    #[error("a built-in rule has this name; its limit stands under \"limits\"")]
+    #[error("a built-in rule has this name; set its threshold under \"limits\"")]
     BuiltIn,
     #[error(transparent)]
     Pattern(InvalidPattern),
-    #[error("give one of node, container, service and label")]
+    #[error("specify exactly one of node, container, service and label")]
     Scope,
-    #[error("{} is no figure of these", lowercase(*.0))]
+    #[error("the metric {} is not available for this type of object", lowercase(*.0))]
     Metric(Metric),
-    #[error("{text:?} is no limit of {}", lowercase(*.metric))]
+    #[error("{text:?} is not a valid threshold for {}", lowercase(*.metric))]
     Limit { text: String, metric: Metric },
     #[error(transparent)]
     Duration(duration::InvalidDuration),
@@ -290,49 +291,53 @@ fn built_in<'a, D: Deserializer<'a>>(json: D) -> Result<Vec<String>, D::Error> {
     }
 }
 
-/// An alert is known by its rule and its subject, so each rule needs a name of its own.
+/// Deserializes the custom rules. Their names must be unique, because alerts are keyed by rule and subject.
 fn own<'a, D: Deserializer<'a>>(json: D) -> Result<Vec<Rule>, D::Error> {
     let rules = Vec::<Rule>::deserialize(json)?;
     let mut names = HashSet::new();
     match rules.iter().find(|rule| !names.insert(rule.name.as_str())) {
-        Some(rule) => Err(serde::de::Error::custom(format!("there are two rules {:?}", rule.name))),
+        Some(rule) => Err(serde::de::Error::custom(format!("duplicate rule name {:?}", rule.name))),
         None => Ok(rules),
     }
 }
 
 impl Rules {
-    /// Whether a built-in rule is looked at.
+    /// Returns whether the named built-in rule is enabled.
     pub fn has(&self, name: &str) -> bool {
         !self.off.iter().any(|off| off == name)
     }
 }
 
-/// Why a file of rules can't be used.
+/// A failure to load the rules file.
 #[derive(Debug, thiserror::Error)]
 pub enum RulesError {
-    /// Not readable.
-    #[error("read the rules of alerts in {}", .0.display())]
+    /// The file could not be read.
+    #[error("failed to read the alert rules in {}", .0.display())]
     Read(PathBuf, #[source] std::io::Error),
-    /// No rules; the cause names the line.
-    #[error("understand the rules of alerts in {}", .0.display())]
+    /// The file is invalid. The source error includes the line number.
+    #[error("failed to parse the alert rules in {}", .0.display())]
     Parse(PathBuf, #[source] serde_json::Error),
 }
 
-/// Reads the file.
+/// Loads a rules file.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read, is not valid JSON, or contains an unknown field or invalid rule.
 pub fn read(path: &Path) -> Result<Rules, RulesError> {
     let text = std::fs::read(path).map_err(|error| RulesError::Read(path.to_owned(), error))?;
     serde_json::from_slice(&text).map_err(|error| RulesError::Parse(path.to_owned(), error))
 }
 
-/// The rules that are in force.
+/// The rules that are currently in effect.
 #[derive(Debug, Default)]
 pub struct ActiveRules {
-    /// The last good ones.
+    /// The most recent valid rules.
     pub rules: Rules,
 }
 
 impl ActiveRules {
-    /// Takes what the file has now. Returns an alert if that can't be used.
+    /// Reloads the rules file. On failure, keeps the current rules and returns an alert.
     pub fn refresh(&mut self, path: Option<&Path>, node: &str) -> Option<Alert> {
         match read(path?) {
             Ok(rules) => {
@@ -340,9 +345,8 @@ impl ActiveRules {
                 None
             }
             Err(error) => {
-                let summary =
-                    format!("{node} goes on with the last good rules of alerts: {}.", chain(&error));
-                let advice = "Correct the file. It is read again by itself.";
+                let summary = format!("{node} is still using the last valid alert rules: {}.", chain(&error));
+                let advice = "Fix the file. It is reloaded automatically.";
                 Some(Alert::new(INVALID_RULES_ALERT, Severity::Warning, node).summary(summary).advice(advice))
             }
         }
@@ -381,11 +385,14 @@ mod tests {
             |rest: &str| parsed(&format!("{{\"rules\": [\n{{\"name\": \"A\", {rest}}}]}}")).unwrap_err();
         for (rest, words) in [
             (r#""figure": "heat", "above": 1, "node": "*""#, "unknown variant `heat`"),
-            (r#""figure": "cpu", "above": 1"#, "rule \"A\": give one of node"),
-            (r#""figure": "cpu", "above": 1, "node": "*", "container": "*""#, "give one of node"),
-            (r#""figure": "cpu", "above": "much", "node": "*""#, "\"much\" is no limit of cpu"),
-            (r#""figure": "processes", "above": "5%", "node": "*""#, "\"5%\" is no limit of processes"),
-            (r#""figure": "disk", "above": "5%", "container": "*""#, "disk is no figure of these"),
+            (r#""figure": "cpu", "above": 1"#, "rule \"A\": specify exactly one of node"),
+            (r#""figure": "cpu", "above": 1, "node": "*", "container": "*""#, "specify exactly one of node"),
+            (r#""figure": "cpu", "above": "much", "node": "*""#, "\"much\" is not a valid threshold for cpu"),
+            (
+                r#""figure": "processes", "above": "5%", "node": "*""#,
+                "\"5%\" is not a valid threshold for processes",
+            ),
+            (r#""figure": "disk", "above": "5%", "container": "*""#, "the metric disk is not available"),
             (r#""figure": "cpu", "above": 1, "node": "[""#, "syntax error in pattern"),
             (r#""figure": "cpu", "above": 1, "node": "*", "for": "long""#, "long"),
             (r#""figure": "cpu", "above": 1, "node": "*", "fro": "1m""#, "unknown field `fro`"),
@@ -396,7 +403,7 @@ mod tests {
         let twice = rule(
             r#""figure": "cpu", "above": 1, "node": "*"}, {"name": "A", "figure": "memory", "above": 1, "node": "*""#,
         );
-        assert!(twice.contains("two rules \"A\""), "{twice}");
+        assert!(twice.contains("duplicate rule name \"A\""), "{twice}");
         assert!(parsed(r#"{"off": ["DiskFul"]}"#).unwrap_err().contains("DiskFull"));
         assert!(parsed(r#"{"limits": {"Disk": 1}}"#).unwrap_err().contains("unknown field `Disk`"));
     }

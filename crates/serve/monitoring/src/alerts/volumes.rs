@@ -1,4 +1,5 @@
-//! Alerts for services that wait for their data, for volumes that exist on several nodes, and for moves that have failed.
+//! Alerts for services that wait for their data, for volumes that exist on several nodes, and for moves that
+//! have failed.
 
 use super::{Alert, Severity};
 use gantry_model::node::Node;
@@ -13,9 +14,9 @@ use gantry_resources::volume_move::VolumeMove;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// A node reports changes of its volumes once a second.
+/// The delay before firing, which allows for nodes reporting volume changes once a second.
 const PENDING_SECS: u64 = 5;
-/// A move stops its services on purpose, but should not take longer than this.
+/// The delay before firing during a volume move, which stops services intentionally.
 const MOVE_PENDING_SECS: u64 = 60;
 
 const UNAVAILABLE_ADVICE: &str = "It starts as soon as it can reach its data. An intact volume on a node that is up can also be moved. To see the nodes of all volumes: `gantry volume ls --cluster`";
@@ -29,7 +30,7 @@ pub fn evaluate(state: &State) -> Vec<Alert> {
         let is_moving = moves.any(|status| status.phase.holds_tasks() && status.services.contains(service));
         Alert::new("VolumeUnavailable", Severity::Critical, service)
             .since(task.created_at)
-            .summary(format!("Service {service} waits for its data: {reason}."))
+            .summary(format!("Service {service} is waiting for its data: {reason}."))
             .advice(UNAVAILABLE_ADVICE)
             .after(if is_moving { MOVE_PENDING_SECS } else { PENDING_SECS })
     });
@@ -37,7 +38,8 @@ pub fn evaluate(state: &State) -> Vec<Alert> {
     unavailable.chain(idle).chain(duplicates(state)).chain(failed_moves(state)).collect()
 }
 
-/// A service that is scaled to zero has no task that would wait, but its next request would fail.
+/// Returns an alert if a service that is scaled to zero cannot reach its data. It has no pending task, but
+/// its next request would fail.
 fn cannot_scale_up(state: &State, service: &Service) -> Option<Alert> {
     if service.replicas() != Some(0) || service.spec.is_stopped() {
         return None;
@@ -66,7 +68,7 @@ fn failed_moves(state: &State) -> impl Iterator<Item = Alert> {
     )
 }
 
-/// Finds data that has the name of a bound volume, but that no service uses.
+/// Returns alerts for unused copies of node-bound volumes.
 fn duplicates(state: &State) -> Vec<Alert> {
     let names = state.resources().all::<Volume>().map(|record| record.metadata.name.as_str());
     let names: HashMap<String, &str> = names.map(|name| (inventory_key(name), name)).collect();

@@ -1,5 +1,4 @@
-//! Tells web hooks about alerts, in the messages of Prometheus' Alertmanager (version 4). What understands those
-//! understands these.
+//! Sends alert notifications in the Prometheus Alertmanager webhook format (version 4).
 
 use super::Alert;
 use crate::Monitor;
@@ -10,12 +9,12 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a message is sent until it is given up.
+/// The maximum number of delivery attempts per notification.
 const MAX_ATTEMPTS: u32 = 5;
-/// The pause after the first try. Each later one is twice as long.
+/// The delay before the first retry. It doubles after each attempt.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
 
-/// Sends what has begun and what has ended to each address, without waiting.
+/// Notifies every webhook of the firing and resolved alerts in the background.
 pub fn notify(monitor: &Monitor, begun: Vec<Alert>, ended: Vec<Alert>, now: Timestamp) {
     let hooks = &monitor.settings.alert_webhooks;
     if hooks.is_empty() {
@@ -41,7 +40,7 @@ async fn send(hook: String, message: Bytes, config: Arc<gantry_http_client::Conf
         match gantry_http_client::post_json(&hook, message.clone(), &config).await {
             Ok(()) => return,
             Err(error) if left == 0 => {
-                tracing::warn!(error = chain(&error), "tell a web hook about alerts");
+                tracing::warn!(error = chain(&error), "failed to send an alert notification to a webhook");
             }
             Err(_) => tokio::time::sleep(pause).await,
         }

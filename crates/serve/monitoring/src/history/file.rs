@@ -1,16 +1,17 @@
-//! The file of the histories: a first line, then for each track its name and its points. Numbers are little endian.
+//! The history file format: a header line, followed by each series' name and points. Numbers are
+//! little-endian.
 
 use super::{Point, Series, Subject, Values};
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::path::Path;
 
-/// The first line names the format.
+/// The header line that identifies the format.
 const MAGIC: &[u8] = b"gantry history 1\n";
 
-/// Stands before the names of services. No container's id begins with it.
+/// The name prefix for service series. It cannot collide with a container ID.
 const SERVICE_PREFIX: &str = "service ";
-/// The same for volumes.
+/// The name prefix for volume series.
 const VOLUME_PREFIX: &str = "volume ";
 
 fn name(subject: &Subject) -> String {
@@ -33,7 +34,7 @@ fn subject(name: &str) -> Subject {
     }
 }
 
-/// All tracks as bytes.
+/// Serializes all series.
 pub fn write(tracks: &HashMap<Subject, Series>) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     for (subject, track) in tracks {
@@ -55,10 +56,10 @@ fn length(bytes: &mut Vec<u8>, length: usize) {
     bytes.extend_from_slice(&u16::try_from(length).unwrap_or(u16::MAX).to_le_bytes());
 }
 
-/// The tracks in a file; none if there is no file.
+/// Reads all series from a file. A missing file yields an empty map.
 pub fn read(path: &Path) -> io::Result<HashMap<Subject, Series>> {
     match std::fs::read(path) {
-        Ok(bytes) => parse(&bytes).ok_or_else(|| io::Error::other("it is not complete")),
+        Ok(bytes) => parse(&bytes).ok_or_else(|| io::Error::other("the file is truncated or corrupt")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(HashMap::new()),
         Err(error) => Err(error),
     }

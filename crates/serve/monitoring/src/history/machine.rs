@@ -1,10 +1,10 @@
-//! What the whole machine uses, from /proc.
+//! Host-wide resource usage, read from /proc.
 
 use super::Reading;
 use std::fs::read_to_string;
 use std::path::Path;
 
-/// The present figures; `None` if the kernel doesn't tell them.
+/// Returns the current counters, or `None` if /proc cannot be read or parsed.
 pub fn read() -> Option<Reading> {
     let file = |path: &str| read_to_string(path).ok();
     let [received, sent] = network(&file("/proc/net/dev")?, &file("/proc/net/route").unwrap_or_default());
@@ -18,11 +18,12 @@ pub fn read() -> Option<Reading> {
     })
 }
 
-/// Busy ticks of all processors.
+/// Returns the non-idle clock ticks of all CPUs.
 fn cpu(stat: &str) -> Option<u64> {
     let words = stat.lines().next()?.split_whitespace().skip(1);
     let ticks: Vec<u64> = words.map_while(|word| word.parse().ok()).collect();
-    // user, nice, system, idle, iowait, irq, softirq, steal; guests are in user.
+    // The fields are user, nice, system, idle, iowait, irq, softirq and steal. Guest time is included in
+    // user.
     Some(ticks.iter().take(8).sum::<u64>() - ticks.get(3)? - ticks.get(4)?)
 }
 
@@ -34,7 +35,7 @@ fn memory(meminfo: &str) -> Option<u64> {
     Some((field("MemTotal:")?.saturating_sub(field("MemAvailable:")?)).saturating_mul(1024))
 }
 
-/// Bytes through the interfaces of the default route. Those of containers pass there, too.
+/// Returns the bytes received and sent on the default route's interfaces, which also carry container traffic.
 fn network(dev: &str, route: &str) -> [u64; 2] {
     let uplinks: Vec<&str> = route
         .lines()
@@ -57,7 +58,7 @@ fn network(dev: &str, route: &str) -> [u64; 2] {
     sums
 }
 
-/// Bytes read from and written to whole disks.
+/// Returns the bytes read from and written to whole disks.
 fn disks(diskstats: &str, is_disk: impl Fn(&str) -> bool) -> [u64; 2] {
     const SECTOR_SIZE: u64 = 512;
     let mut sums = [0; 2];

@@ -1,4 +1,4 @@
-//! The sizes of the volumes of running containers. Measuring looks at each file, so it has a pace of its own.
+//! Measures the volumes of running containers. This walks every file, so it runs on its own schedule.
 
 use super::SAMPLE_INTERVAL;
 use crate::Monitor;
@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Measuring takes at most one part in so many of the time: volumes that take three seconds are measured each ten minutes.
+/// Limits measuring to 1/N of wall-clock time. For example, a three-second scan runs every ten minutes.
 const DUTY_CYCLE_DIVISOR: u32 = 200;
 
-/// Measures until the daemon stops. A volume that is new in use does not wait for the next round.
+/// Measures volume sizes until `stop` is canceled. Newly mounted volumes are measured without waiting for the
+/// next full scan.
 pub async fn measure_volumes(monitor: Arc<Monitor>, stop: CancellationToken) {
     let known = || monitor.history.volumes.lock();
     let mut due = Instant::now();

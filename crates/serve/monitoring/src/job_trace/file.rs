@@ -1,4 +1,4 @@
-//! The trace as lines of JSON. The file is opened for each write, so it can be rotated at any time.
+//! Writes the job trace as JSON lines. The file is reopened for each write, so it can be rotated at any time.
 
 use super::new_events;
 use gantry_model::id::ClusterId;
@@ -9,12 +9,12 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// The file.
+/// A sink that appends events to a file.
 pub(super) struct FileSink {
     path: PathBuf,
-    /// Holds `mark`, so that the next daemon does not write the whole history again. Without it, events only come twice.
+    /// The file that persists `mark` across restarts. Losing it only causes duplicate events.
     mark_path: PathBuf,
-    /// The cluster, and the index of its store up to which everything is written.
+    /// The cluster ID, and the store index up to which events have been written.
     mark: (ClusterId, u64),
 }
 
@@ -42,10 +42,10 @@ impl FileSink {
         }
         let path = self.path.clone();
         let written = gantry_task::spawn_blocking(move || append(&path, &text)).await?;
-        written.map_err(|error| io::Error::other(format!("write {}: {error}", self.path.display())))
+        written.map_err(|error| io::Error::other(format!("failed to write {}: {error}", self.path.display())))
     }
 
-    /// Notes that everything of a state is written.
+    /// Records that all events in `state` have been written.
     pub async fn reached(&mut self, state: &State) -> io::Result<()> {
         self.mark = (cluster(state), self.index_in(state).max(state.index()));
         tokio::fs::write(&self.mark_path, serde_json::to_vec(&self.mark)?).await
@@ -56,7 +56,7 @@ fn cluster(state: &State) -> ClusterId {
     state.cluster().map(|record| record.cluster.id.clone()).unwrap_or_default()
 }
 
-/// A full disk leaves no half line.
+/// Appends to the file, undoing a partial write so that a full disk leaves no incomplete line.
 fn append(path: &Path, text: &[u8]) -> io::Result<()> {
     let mut file = OpenOptions::new().append(true).create(true).mode(0o640).open(path)?;
     let length = file.metadata()?.len();

@@ -1,5 +1,5 @@
-//! The trace as a table of PostgreSQL. An event's id is the key, so all managers can write to one table, and each event is there
-//! once.
+//! Writes the job trace to PostgreSQL. The event ID is the primary key, so all managers can share one table
+//! without duplicates.
 
 use super::Event;
 use std::io;
@@ -12,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 /// How long the database may take for one write.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A user who may only insert can't even say `IF NOT EXISTS`.
+/// Creates the table if it is missing. `CREATE TABLE IF NOT EXISTS` would fail for an insert-only user.
 const CREATE: &str = "DO $$ BEGIN IF to_regclass('gantry_job_events') IS NULL THEN
     CREATE TABLE gantry_job_events (
         id text PRIMARY KEY, time timestamptz NOT NULL, job text NOT NULL, run bigint NOT NULL, due timestamptz NOT NULL,
@@ -20,13 +20,13 @@ const CREATE: &str = "DO $$ BEGIN IF to_regclass('gantry_job_events') IS NULL TH
         exit_code bigint, reason text NOT NULL);
     CREATE INDEX ON gantry_job_events (job, time);
 END IF; END $$";
-/// In the order of the keys, so that two managers can't lock each other.
+/// Inserts events in key order to avoid deadlocks between managers.
 const INSERT: &str = "INSERT INTO gantry_job_events
     SELECT * FROM json_populate_recordset(NULL::gantry_job_events, $1::text::json) ORDER BY id ON CONFLICT DO NOTHING";
 
 type Connection = (Client, AbortOnDropHandle<Result<(), tokio_postgres::Error>>);
 
-/// The table.
+/// A sink that inserts events into the `gantry_job_events` table.
 pub(super) struct PostgresSink {
     config: Box<Config>,
     connection: Option<Connection>,
@@ -37,7 +37,7 @@ impl PostgresSink {
         Self { config, connection: None }
     }
 
-    /// After an error, the next write makes a new connection.
+    /// Inserts events. After an error, the next call reconnects.
     pub async fn write(&mut self, events: &[Event<'_>]) -> io::Result<()> {
         let rows = serde_json::to_string(events)?;
         let insert = async {
@@ -51,12 +51,14 @@ impl PostgresSink {
         };
         tokio::time::timeout(WRITE_TIMEOUT, insert)
             .await
-            .map_err(|_| io::Error::other("the database does not answer"))?
+            .map_err(|_| io::Error::other("the database did not respond in time"))?
     }
 }
 
-/// With `sslmode=require`, one of the host's authorities must vouch for the server. Debian's servers offer a certificate that
-/// nobody has signed, so TLS is not tried without that.
+/// Connects and ensures that the table exists.
+///
+/// TLS is used only with `sslmode=require`, and verifies the server against the host's CAs. It is not
+/// attempted otherwise, because Debian's servers present a self-signed certificate.
 async fn connect(config: &Config) -> io::Result<Connection> {
     let opened = if config.get_ssl_mode() == SslMode::Require {
         config.connect(tls()?).await.map(|(client, connection)| (client, gantry_task::spawn(connection)))
@@ -71,5 +73,5 @@ async fn connect(config: &Config) -> io::Result<Connection> {
 
 fn tls() -> io::Result<MakeRustlsConnect> {
     let made = MakeRustlsConnect::with_native_certs();
-    made.map(|(tls, _)| tls).map_err(|_| io::Error::other("this host trusts no authority for certificates"))
+    made.map(|(tls, _)| tls).map_err(|_| io::Error::other("no trusted CA certificates found on this host"))
 }

@@ -1,4 +1,4 @@
-//! Figures of networks: who is in them, and how full they are.
+//! Network metrics: connected containers and address usage.
 
 use super::{Metric, bound, number};
 use crate::Monitor;
@@ -8,7 +8,7 @@ use gantry_model::subnet::IpFamily;
 use gantry_planner::State;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// All of them.
+/// Collects the local network metrics and, on managers, those of cluster networks.
 pub fn metrics(monitor: &Monitor) -> Vec<Metric> {
     let mut metrics = of_node(monitor);
     metrics.extend(monitor.cluster.known_state().iter().flat_map(|state| of_swarm(state)));
@@ -16,13 +16,13 @@ pub fn metrics(monitor: &Monitor) -> Vec<Metric> {
 }
 
 fn of_node(monitor: &Monitor) -> Vec<Metric> {
-    // Overlay networks are not in the node's list. They are known by the containers in them.
+    // Overlay networks are not in the local list, so they are discovered through container endpoints.
     let mut sizes: BTreeMap<String, f64> =
         monitor.networks.list().iter().map(|network| (network.spec.name.clone(), size(network))).collect();
     let mut members: BTreeMap<String, f64> = sizes.keys().map(|name| (name.clone(), 0.0)).collect();
     let mut interfaces = Metric::gauge(
         "gantry_network_interface_info",
-        "The network to which an interface of a container leads",
+        "Mapping from a container interface to its network; the value is always 1",
     );
     let mut containers = monitor.engine.containers.list();
     containers.sort_by_key(|view| view.created);
@@ -42,9 +42,12 @@ fn of_node(monitor: &Monitor) -> Vec<Metric> {
     let left_out = bound(&mut members, "gantry_networks_left_out");
     let sizes = members.iter().filter_map(|(name, _)| Some((name.as_str(), sizes.remove(name)?)));
     vec![
-        Metric::gauge("gantry_network_containers", "Running containers of this node in a network")
-            .by("network", members.iter().map(|(name, count)| (name.as_str(), *count))),
-        Metric::gauge("gantry_network_addresses", "IPv4 addresses that the subnets of a local network have")
+        Metric::gauge(
+            "gantry_network_containers",
+            "Number of running containers on this node that are connected to the network",
+        )
+        .by("network", members.iter().map(|(name, count)| (name.as_str(), *count))),
+        Metric::gauge("gantry_network_addresses", "Number of IPv4 addresses in the local network's subnets")
             .by("network", sizes),
         left_out,
         bound(&mut interfaces.values, "gantry_network_interfaces_left_out"),
@@ -52,7 +55,8 @@ fn of_node(monitor: &Monitor) -> Vec<Metric> {
     ]
 }
 
-/// The managers give out the addresses of overlay networks, so only they know how many are left.
+/// Collects the address usage of overlay networks. Only managers know it, because they allocate the
+/// addresses.
 fn of_swarm(state: &State) -> [Metric; 3] {
     let tasks = state.tasks().iter().filter(|task| !task.status.state.is_terminal());
     let of_tasks = tasks.flat_map(|task| &task.networks_attachments);
@@ -69,10 +73,16 @@ fn of_swarm(state: &State) -> [Metric; 3] {
     let used = |network: &Network| number(used.get(&network.id).map_or(0, HashSet::len));
     [
         bound(&mut all, "gantry_swarm_networks_left_out"),
-        Metric::gauge("gantry_swarm_network_addresses", "IPv4 addresses that the subnets of a network have")
-            .by("network", all.iter().map(|network| (network.spec.name.as_str(), size(network)))),
-        Metric::gauge("gantry_swarm_network_used_addresses", "Those of them that tasks and services have")
-            .by("network", all.iter().map(|network| (network.spec.name.as_str(), used(network)))),
+        Metric::gauge(
+            "gantry_swarm_network_addresses",
+            "Number of IPv4 addresses in the cluster network's subnets",
+        )
+        .by("network", all.iter().map(|network| (network.spec.name.as_str(), size(network)))),
+        Metric::gauge(
+            "gantry_swarm_network_used_addresses",
+            "Number of the cluster network's IPv4 addresses allocated to tasks and services",
+        )
+        .by("network", all.iter().map(|network| (network.spec.name.as_str(), used(network)))),
     ]
 }
 

@@ -1,4 +1,5 @@
-//! Metrics plug-ins: each gets the node's figures at its `/run/docker/metrics.sock`, and is told so.
+//! Metrics plugins. Each one is served the node's metrics at its `/run/docker/metrics.sock`, and then
+//! notified to start collecting.
 
 use crate::Monitor;
 use gantry_model::error::chain;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Serves each process of such a plug-in, until `stop`.
+/// Serves metrics to every running metrics plugin until `stop` is canceled.
 pub async fn serve(monitor: Arc<Monitor>, stop: CancellationToken) {
     let plugins = &monitor.engine.config().plugins;
     let (mut changes, mut served) = (plugins.changes(), BTreeMap::new());
@@ -36,17 +37,17 @@ async fn serve_one(monitor: Arc<Monitor>, plugin: Managed) {
     };
     let start = async {
         if let Err(error) = start.await {
-            tracing::warn!(error = chain(&error), "tell a plugin to read the figures");
+            tracing::warn!(error = chain(&error), "failed to start a plugin's metrics collection");
         }
     };
     let serve = async {
         if let Err(error) =
             async { axum::serve(listen(&plugin)?, super::router(Arc::clone(&monitor))).await }.await
         {
-            tracing::warn!(plugin = plugin.name, %error, "serve the figures to a plugin");
+            tracing::warn!(plugin = plugin.name, %error, "failed to serve metrics to a plugin");
         }
     };
-    // The first one listens before the second one asks.
+    // Poll `serve` first, so that the socket is bound before the plugin is notified.
     tokio::join!(biased; serve, start);
 }
 

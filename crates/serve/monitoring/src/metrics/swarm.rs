@@ -1,4 +1,4 @@
-//! Figures of the swarm. Each manager has them, from what it knows itself, so they stay when there is no leader.
+//! Swarm metrics. Each manager computes them from its local state, so they remain available without a leader.
 
 use super::{Metric, bound, number};
 use crate::Monitor;
@@ -9,7 +9,7 @@ use gantry_planner::assignment::serves;
 use gantry_planner::status::service_status;
 use std::collections::BTreeMap;
 
-/// All of them; none on a worker.
+/// Collects the swarm metrics. Returns none on a worker.
 pub fn metrics(monitor: &Monitor) -> Vec<Metric> {
     let (Some(state), Some(raft)) = (monitor.cluster.known_state(), monitor.cluster.log_state()) else {
         return Vec::new();
@@ -26,30 +26,34 @@ pub fn metrics(monitor: &Monitor) -> Vec<Metric> {
         state.nodes().iter().map(|node| (node.description.hostname.clone(), number(node.paths.len())));
     let paths: BTreeMap<String, f64> = paths.collect();
     let mut metrics = vec![
-        Metric::gauge("gantry_swarm_nodes", "Nodes by their state")
+        Metric::gauge("gantry_swarm_nodes", "Number of cluster nodes, by state")
             .by("state", nodes.iter().map(|(state, count)| (state.as_str(), *count))),
-        Metric::gauge("gantry_swarm_services", "Services")
+        Metric::gauge("gantry_swarm_services", "Number of services in the cluster")
             .with_value(number(state.services().iter().count())),
         Metric::gauge(
             "gantry_swarm_tasks",
-            "Tasks that are meant to run or have done their work, by their state",
+            "Number of tasks that are meant to run or have completed, by current state",
         )
         .by("state", tasks),
-        Metric::gauge("gantry_swarm_broken_paths", "Paths to other nodes that do not work, by node")
+        Metric::gauge("gantry_swarm_broken_paths", "Number of broken network paths to other nodes, by node")
             .by("node", paths.iter().map(|(node, count)| (node.as_str(), *count))),
-        Metric::gauge("gantry_raft_is_leader", "1 on the manager that leads")
+        Metric::gauge("gantry_raft_is_leader", "Whether this manager is the leader (1) or not (0)")
             .with_value(f64::from(u8::from(raft.leads))),
-        Metric::gauge("gantry_raft_term", "The term of the managers' log").with_value(number(raft.term)),
-        Metric::gauge("gantry_raft_last_index", "The newest entry of this manager's log")
+        Metric::gauge("gantry_raft_term", "Current Raft term").with_value(number(raft.term)),
+        Metric::gauge("gantry_raft_last_index", "Index of the last entry in this manager's Raft log")
             .with_value(number(raft.last)),
-        Metric::gauge("gantry_raft_applied_index", "The newest entry that this manager has applied")
-            .with_value(number(raft.applied)),
+        Metric::gauge(
+            "gantry_raft_applied_index",
+            "Index of the last Raft log entry applied by this manager",
+        )
+        .with_value(number(raft.applied)),
     ];
     metrics.extend(services(&state));
     metrics
 }
 
-/// Of too many services, those that lack tasks are named first: alerts are about them.
+/// Collects per-service metrics. Above the cardinality limit, services with missing tasks take priority,
+/// because alerts depend on them.
 fn services(state: &State) -> [Metric; 3] {
     let wanted = |service: &Service| match service.spec.mode {
         ServiceMode::Replicated { .. } => {
@@ -71,9 +75,9 @@ fn services(state: &State) -> [Metric; 3] {
     all.sort_by_key(|(name, wanted, running)| (running >= wanted, *name));
     [
         bound(&mut all, "gantry_services_left_out"),
-        Metric::gauge("gantry_service_tasks_wanted", "Tasks that a service shall have")
+        Metric::gauge("gantry_service_tasks_wanted", "Desired number of tasks for the service")
             .by("service", all.iter().map(|(name, wanted, _)| (*name, *wanted))),
-        Metric::gauge("gantry_service_tasks_running", "Tasks of a service that run")
+        Metric::gauge("gantry_service_tasks_running", "Number of running tasks for the service")
             .by("service", all.iter().map(|(name, _, running)| (*name, *running))),
     ]
 }
